@@ -78,7 +78,10 @@ func TestChanges(t *testing.T) {
 	for _, test := range []struct{ sql, want string }{
 		{"ADD SHARD ill h:1", "28P01 it does not let us in"},
 		{"ADD SHARD s3 10.0.0.3:5432", "NOTICE 8 add shard s3 (primary 10.0.0.3:5432/app)"},
-		{"add shard Eu-1 postgres://h:5432/db [::1]:5433 '/var/run/pg:5432/a b'", "NOTICE 9 add shard Eu-1 (primary h:5432/db, replica [::1]:5433/app, replica /var/run/pg:5432/a b)"},
+		{
+			"add shard Eu-1 postgres://h:5432/db [::1]:5433 '/var/run/pg:5432/a b'",
+			"NOTICE 9 add shard Eu-1 (primary h:5432/db, replica [::1]:5433/app, replica /var/run/pg:5432/a b)",
+		},
 		{"DRAIN SHARD Eu-1", "10 drain shard Eu-1      "},
 		{"DRAIN SHARD eu-1", `55000 drain shard eu-1: there is no shard "eu-1"`},
 		{"UNDRAIN SHARD \"Eu-1\"", "11 activate shard Eu-1"},
@@ -104,7 +107,10 @@ func TestChanges(t *testing.T) {
 		{"ADD SHARD s4 :5432", `42601 ADD SHARD: ":5432" is not of the form host:port/database`},
 		{"ADD SHARD s4 h:70000", `42601 ADD SHARD: "h:70000" is not of the form host:port/database`},
 		{"ADD SHARD s4 ::1:5432", `42601 ADD SHARD: in "::1:5432", an IPv6 address stands in brackets`},
-		{"ADD SHARD s4 postgres://me:secret@h/db", "42601 ADD SHARD: the URL of a node has no user and no password: the proxy logs in as its configuration says"},
+		{
+			"ADD SHARD s4 postgres://me:secret@h/db",
+			"42601 ADD SHARD: the URL of a node has no user and no password: the proxy logs in as its configuration says",
+		},
 		{"ADD SHARD s4 postgres://h/db?sslmode=disable", "42601 ADD SHARD: the URL of a node has no parameters"},
 		{"ADD SHARD s4 h:1 h:1", "55000 add shard s4 (primary h:1/app, replica h:1/app): node h:1/app is listed twice"},
 		{"DRAIN SHARD a'b'", "42601 DRAIN SHARD: the name of the shard has quotes in its middle"},

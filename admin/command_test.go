@@ -51,7 +51,9 @@ func FuzzParse(f *testing.F) {
 	for _, v := range verbs() {
 		f.Add(v.name + "; -- and\n /* more */ SET x = 'y'")
 	}
-	for _, sql := range []string{"/*/**/", "'", `E'\`, `"a""`, "select 1;;begin", "deallocate prepare \"x\"", "\xff'\xc3", "locate users 5", `locate a."B" 'x`} {
+	for _, sql := range []string{
+		"/*/**/", "'", `E'\`, `"a""`, "select 1;;begin", "deallocate prepare \"x\"", "\xff'\xc3", "locate users 5", `locate a."B" 'x`,
+	} {
 		f.Add(sql)
 	}
 	c := NewConsole(testConfig(), newFixed(f))

@@ -154,7 +154,8 @@ func TestGossipMetrics(t *testing.T) {
 			for _, l := range m.GetLabel() {
 				labels = append(labels, l.GetName()+"="+l.GetValue())
 			}
-			got = append(got, strings.TrimPrefix(fmt.Sprintf("%s{%s} %v", f.GetName(), strings.Join(labels, ","), m.GetCounter().GetValue()+m.GetGauge().GetValue()), "shardproxy_gossip_"))
+			got = append(got, strings.TrimPrefix(fmt.Sprintf("%s{%s} %v",
+				f.GetName(), strings.Join(labels, ","), m.GetCounter().GetValue()+m.GetGauge().GetValue()), "shardproxy_gossip_"))
 		}
 	}
 	want := []string{

@@ -55,7 +55,9 @@ func TestShowHeat(t *testing.T) {
 	conn := connect(t, startConsoleOf(t, cfg, src), "watcher")
 	for command, want := range map[string][]string{
 		"SHOW HOT SHARDS": {"s1|", "|100.0"},
-		"SHOW HOT KEYS":   {"|s1 from 100.0% to ", ", s2 from 0.0% to ", fmt.Sprintf("|shardctl isolate --table public.users --key %d --to s2 --plan", keys[0])},
+		"SHOW HOT KEYS": {
+			"|s1 from 100.0% to ", ", s2 from 0.0% to ", fmt.Sprintf("|shardctl isolate --table public.users --key %d --to s2 --plan", keys[0]),
+		},
 		"SHOW HOT RANGES": {fmt.Sprintf("|shardctl split 0x0000000000000000 --at 0x%s --to s2 --plan", hashText(topology.HashInt(keys[1])))},
 		"SHOW SCATTERS":   {"1|2|50.00|50|SELECT $1 FROM users|", "users"},
 		"SHOW SLOW":       {"2|50.00|50.00|100|keyed|SELECT * FROM users WHERE id = $1", "|scatter|SELECT $1 FROM users"},

@@ -155,7 +155,10 @@ func newFixed(t testing.TB) *fixed {
 			Latency: latency, LatencySum: 2600 * time.Microsecond, Waited: 3 * time.Second,
 		},
 		clients: []proxy.ClientInfo{
-			{ID: 9, User: "app", Database: "app", Application: "shop \xc3\xa9", State: "idle in transaction", Address: "[2001:db8::1]:4711", Connected: morning, Requested: morning.Add(time.Minute), TLS: true},
+			{
+				ID: 9, User: "app", Database: "app", Application: "shop \xc3\xa9", State: "idle in transaction",
+				Address: "[2001:db8::1]:4711", Connected: morning, Requested: morning.Add(time.Minute), TLS: true,
+			},
 			{ID: 3, User: "job", Database: "app", State: "active", Keeps: "temporary tables", Address: "@", Connected: morning.Add(time.Hour)},
 		},
 		pools: []backend.Stats{

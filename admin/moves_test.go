@@ -162,9 +162,15 @@ func TestSchedules(t *testing.T) {
 		{"SPLIT SHARD s1 TO s2 s3", "42601 SPLIT: s3 is too much"},
 		{"SPLIT SHARD s1 INTO 1 TO s2", `42601 SPLIT: "1" is not the number of parts, which is 2 or more`},
 		{"SPLIT SHARD s1 BY ROWS", "42601 SPLIT: SIZE is missing"},
-		{"MOVE RANGE 4000000000000000 TO s1", `42601 MOVE RANGE: "4000000000000000" is not the first hash of a range: write 0x before it if it is hexadecimal, and + if it is decimal`},
+		{
+			"MOVE RANGE 4000000000000000 TO s1",
+			`42601 MOVE RANGE: "4000000000000000" is not the first hash of a range: write 0x before it if it is hexadecimal, and + if it is decimal`,
+		},
 		{"MOVE RANGE c000000000000000 TO s1", `42601 MOVE RANGE: "c000000000000000" is not the first hash of a range: write 0x before it if it is hexadecimal`},
-		{"MOVE RANGE 0x10000000000000000 TO s1", `42601 MOVE RANGE: "0x10000000000000000" is not the first hash of a range: 0x is followed by at most 16 hexadecimal digits`},
+		{
+			"MOVE RANGE 0x10000000000000000 TO s1",
+			`42601 MOVE RANGE: "0x10000000000000000" is not the first hash of a range: 0x is followed by at most 16 hexadecimal digits`,
+		},
 		{"MOVE RANGE 0x4000000000000000 s1", "42601 MOVE RANGE: TO shard is missing"},
 		{"REBALANCE TOLERANCE 2", `42601 REBALANCE: "2" is not a tolerance, such as 0.1`},
 		{"REBALANCE BY LOAD", "0A000 key ranges cannot be weighed by load: neither PostgreSQL nor a proxy counts it by key"},
@@ -301,8 +307,9 @@ func TestShowMoves(t *testing.T) {
 	j.live = []coordinator.Status{{Move: live, Lag: 7, Copied: 10, Chunks: 40, Copying: 20 * time.Second, Throttle: "at most 3.0 MB/s", Stalled: "a lock"}}
 	const (
 		first  = "1 move s2 s1 cleaned -   1 25.0000 100 12 3.4    45 1     root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC "
-		second = "2 split s1 s2 copying copy   1 37.5000 23 100 50.0 2.5 7 1m0s  1 at most 3.0 MB/s    root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC a lock"
-		third  = "3 move s1 s2 streaming blockers yes yes 1 50.0000  0 0.0     1  stuck pid 1; pid 2 no root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC "
+		second = "2 split s1 s2 copying copy   1 37.5000 23 100 50.0 2.5 7 1m0s  1 at most 3.0 MB/s    root " +
+			"2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC a lock"
+		third = "3 move s1 s2 streaming blockers yes yes 1 50.0000  0 0.0     1  stuck pid 1; pid 2 no root 2026-03-04 08:00:00 UTC 2026-03-04 08:01:00 UTC "
 	)
 	if got := run(t, conn, "SHOW MOVES"); got != second+", "+third {
 		t.Errorf("SHOW MOVES =\n     %q\nwant %q", got, second+", "+third)
@@ -315,7 +322,9 @@ func TestShowMoves(t *testing.T) {
 	if got := run(t, conn, "SHOW MOVES ALL"); got != first+", "+second+", "+third {
 		t.Errorf("SHOW MOVES ALL =\n     %q\nwant %q", got, first+", "+second+", "+third)
 	}
-	for id, want := range map[string]string{"1": "1 cleaned yes both shards had the same rows of the ranges", "2": "2 copying not yet both shards are compared once the target owns the ranges"} {
+	for id, want := range map[string]string{
+		"1": "1 cleaned yes both shards had the same rows of the ranges", "2": "2 copying not yet both shards are compared once the target owns the ranges",
+	} {
 		if got := run(t, conn, "VERIFY MOVE "+id); got != want {
 			t.Errorf("VERIFY MOVE %s = %s, want %s", id, got, want)
 		}

@@ -156,13 +156,19 @@ func TestOperations(t *testing.T) {
 		{"KILL_CLIENT all", "42601 KILL_CLIENT: all is not the id of a client", ""},
 		{"KILL_CLIENT 99999999999", "42601 KILL_CLIENT: 99999999999 is not the id of a client", ""},
 		{"KILL_CLIENT", "42601 KILL_CLIENT: the id of the client is missing", ""},
-		{"RELOAD", "NOTICE changed: pool.size_max WARNING changed in the file, but not in force before a restart: listen.addresses, log.format WARNING no shard takes the new password of these roles, so the former stays in force: app RELOAD", ""},
+		{
+			"RELOAD", "NOTICE changed: pool.size_max WARNING changed in the file, but not in force before a restart: " +
+				"listen.addresses, log.format WARNING no shard takes the new password of these roles, so the former stays in force: app RELOAD", "",
+		},
 		{"SET pool.size_max = 5", "SET", ""},
 		{"SET pool.size_max=6; set POOL.Size_Max to '7'", "SET SET", ""},
 		{"SET pool.size_max = 0", `22023 invalid value for parameter "pool.size_max": 0 is not between 1 and 1000`, ""},
 		{"SET pool.size_min = 0", `42704 unrecognized configuration parameter "pool.size_min"`, ""},
 		{"SET listen.addresses = 'x'", `55P02 parameter "listen.addresses" cannot be changed without restarting the proxy`, ""},
-		{"SET cluster.service_password = 'secret'", `55P02 parameter "cluster.service_password" cannot be SET: it is a list or a secret, and can only be changed in the file`, ""},
+		{
+			"SET cluster.service_password = 'secret'",
+			`55P02 parameter "cluster.service_password" cannot be SET: it is a list or a secret, and can only be changed in the file`, "",
+		},
 		{"SET pool.size_max", "42601 SET: a value is missing", ""},
 		{"SET pool.size_max =", "42601 SET: a value is missing", ""},
 		{"SET default_pool_size = 5", "WARNING SET default_pool_size has no effect here SET", ""},

@@ -32,7 +32,8 @@ var (
 	promDuration = regexp.MustCompile(`^\[\d+[smhd]\]$`)
 	// promFunctions has the types of the arguments, and then that of the result.
 	promFunctions = map[string]string{
-		"rate": "range vector", "increase": "range vector", "avg_over_time": "range vector", "max_over_time": "range vector", "time": "scalar", "vector": "scalar vector",
+		"rate": "range vector", "increase": "range vector", "avg_over_time": "range vector", "max_over_time": "range vector",
+		"time": "scalar", "vector": "scalar vector",
 		"histogram_quantile": "scalar vector vector", "topk": "scalar vector vector",
 	}
 )
@@ -93,10 +94,12 @@ func (p *promQL) expression() operand {
 			p.list("(", ")", func() { on = append(on, p.next()) })
 		}
 		right := p.term()
-		p.must(left.kind == "vector" && (right.kind == "vector" || right.kind == "scalar" && op != "and" && op != "or" && on == nil), "%s %s %s", left.kind, op, right.kind)
+		p.must(left.kind == "vector" && (right.kind == "vector" || right.kind == "scalar" && op != "and" && op != "or" && on == nil), "%s %s %s",
+			left.kind, op, right.kind)
 		p.only(left.labels, on)
 		p.only(right.labels, on)
-		p.must(on != nil || right.kind == "scalar" || maps.EqualFunc(left.labels, right.labels, func(_, _ []string) bool { return true }), "the sides of %s have different labels", op)
+		p.must(on != nil || right.kind == "scalar" || maps.EqualFunc(left.labels, right.labels, func(_, _ []string) bool { return true }),
+			"the sides of %s have different labels", op)
 	}
 }
 

@@ -23,7 +23,9 @@ func (b *backup) PlanRestore(_ context.Context, shard string) ([]join.RestoreNot
 	if shard != "s2" || b.restored {
 		return nil, &join.Refusal{Code: "55000", Message: "shard " + shard + " is sound", Hint: "look"}
 	}
-	return []join.RestoreNote{{What: join.RestoreDeleted, Object: "public.users", Rows: 5, Detail: "gone"}, {What: join.RestoreLost, Rows: -1, Detail: "writes"}}, nil
+	return []join.RestoreNote{
+		{What: join.RestoreDeleted, Object: "public.users", Rows: 5, Detail: "gone"}, {What: join.RestoreLost, Rows: -1, Detail: "writes"},
+	}, nil
 }
 
 func (b *backup) Restore(ctx context.Context, shard string, who catalog.Actor, note func(string)) (*topology.Snapshot, []join.RestoreNote, error) {

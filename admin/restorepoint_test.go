@@ -27,7 +27,11 @@ func TestRestorePointRefusals(t *testing.T) {
 		{"CREATE RESTORE POINT nightly", func() error { return nil }, "(catalog)  nightly_20"},
 		{"CREATE RESTORE POINT 'a b'", nil, `22023 "a b" is not a name`},
 		{"CREATE RESTORE POINT p", func() error { return &transaction.BusyError{What: "pid 7"} }, "55P03 there is no restore point: pid 7"},
-		{"CREATE RESTORE POINT p WHOLE_SECONDS", func() error { return j.AddMoves(t.Context(), []topology.MoveRecord{{Source: "s1", Target: "s2"}}) }, "55000 move 1 from s1 to s2 is open"},
+		{
+			"CREATE RESTORE POINT p WHOLE_SECONDS", func() error {
+				return j.AddMoves(t.Context(), []topology.MoveRecord{{Source: "s1", Target: "s2"}})
+			}, "55000 move 1 from s1 to s2 is open",
+		},
 		{"CREATE RESTORE POINT p", nil, "55000 move 1 from s1 to s2 is open"},
 	} {
 		if test.meanwhile != nil {

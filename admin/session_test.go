@@ -277,15 +277,23 @@ func TestExtended(t *testing.T) {
 		{"warnings", []pgproto3.FrontendMessage{parse("", "COMMIT"), bind("", ""), execute("", 0), sync}, "1 2 N C ZI"},
 		{
 			"close",
-			[]pgproto3.FrontendMessage{parse("a", "SHOW EPOCH"), &pgproto3.Close{ObjectType: 'S', Name: "a"}, &pgproto3.Close{ObjectType: 'P', Name: "none"}, bind("", "a"), sync},
+			[]pgproto3.FrontendMessage{
+				parse("a", "SHOW EPOCH"), &pgproto3.Close{ObjectType: 'S', Name: "a"}, &pgproto3.Close{ObjectType: 'P', Name: "none"}, bind("", "a"), sync,
+			},
 			"1 3 3 EE26000 ZI",
 		},
-		{"twice", []pgproto3.FrontendMessage{parse("a", "SHOW EPOCH"), parse("a", "SHOW EPOCH"), sync, bind("p", "a"), bind("p", "a"), sync}, "1 EE42P05 ZI 2 EE42P03 ZI"},
+		{
+			"twice",
+			[]pgproto3.FrontendMessage{parse("a", "SHOW EPOCH"), parse("a", "SHOW EPOCH"), sync, bind("p", "a"), bind("p", "a"), sync},
+			"1 EE42P05 ZI 2 EE42P03 ZI",
+		},
 		{"several commands", []pgproto3.FrontendMessage{parse("", "SHOW EPOCH; SHOW EPOCH"), sync}, "EE42601 ZI"},
 		{"unterminated", []pgproto3.FrontendMessage{parse("", "SHOW 'x"), sync}, "EE42601 ZI"},
 		{
 			"unknown",
-			[]pgproto3.FrontendMessage{&pgproto3.Describe{ObjectType: 'S', Name: "x"}, sync, &pgproto3.Describe{ObjectType: 'P', Name: "x"}, sync, execute("x", 0), sync},
+			[]pgproto3.FrontendMessage{
+				&pgproto3.Describe{ObjectType: 'S', Name: "x"}, sync, &pgproto3.Describe{ObjectType: 'P', Name: "x"}, sync, execute("x", 0), sync,
+			},
 			"EE26000 ZI EE34000 ZI EE34000 ZI",
 		},
 		{"parameter", []pgproto3.FrontendMessage{parse("", "SHOW EPOCH"), &pgproto3.Bind{Parameters: [][]byte{[]byte("1")}}, sync}, "1 EE08P01 ZI"},
@@ -295,7 +303,9 @@ func TestExtended(t *testing.T) {
 		}, "1 EE08P01 ZI EE22023 ZI 2 ZI"},
 		{
 			"deallocate",
-			[]pgproto3.FrontendMessage{parse("Ab", "SHOW EPOCH"), &pgproto3.Query{String: `DEALLOCATE ab`}, &pgproto3.Query{String: `DEALLOCATE "Ab"`}, bind("", "Ab"), sync},
+			[]pgproto3.FrontendMessage{
+				parse("Ab", "SHOW EPOCH"), &pgproto3.Query{String: `DEALLOCATE ab`}, &pgproto3.Query{String: `DEALLOCATE "Ab"`}, bind("", "Ab"), sync,
+			},
 			"1 EE26000 ZI C ZI EE26000 ZI",
 		},
 		{"a query ends skipping", []pgproto3.FrontendMessage{bind("", "none"), &pgproto3.Query{String: "SELECT 1"}}, "EE26000 T D C ZI"},

@@ -52,7 +52,10 @@ func TestShow(t *testing.T) {
 	cfg := testConfig()
 	cfg.Peers = func() []gossip.Peer {
 		return []gossip.Peer{
-			{Name: "p2", Addr: "10.0.0.9:7946", Map: gossip.MapState{Epoch: 7, Checksum: 0xfe}, LastHeard: morning, RTT: 1500 * time.Microsecond, Version: "1.2.4"},
+			{
+				Name: "p2", Addr: "10.0.0.9:7946", Map: gossip.MapState{Epoch: 7, Checksum: 0xfe}, LastHeard: morning,
+				RTT: 1500 * time.Microsecond, Version: "1.2.4",
+			},
 			{Name: "p3", Addr: "[::1]:7946", Status: gossip.PeerDead},
 		}
 	}

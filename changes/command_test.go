@@ -15,8 +15,10 @@ var commands = map[string]string{
 	`CREATE_REPLICATION_SLOT a  LOGICAL pgoutput ;`:                               `CREATE_REPLICATION_SLOT "a" LOGICAL pgoutput EXPORT_SNAPSHOT`,
 	`CREATE_REPLICATION_SLOT a LOGICAL pgoutput (FAILOVER true)`:                  `CREATE_REPLICATION_SLOT "a" LOGICAL pgoutput (SNAPSHOT 'export', FAILOVER)`,
 
-	`START_REPLICATION SLOT "a" LOGICAL 1/A (streaming 'on', two_phase 'on', publication_names '"it''s","p, (q)"')`: `START_REPLICATION SLOT "a" LOGICAL 1/A (messages 'true', "publication_names" '"it''s","p, (q)"')`,
-	`START_REPLICATION SLOT a LOGICAL 0/0 ("proto_version" '1', "messages" 'false')`:                                `START_REPLICATION SLOT "a" LOGICAL 0/0 (messages 'true', "proto_version" '1')`,
+	`START_REPLICATION SLOT "a" LOGICAL 1/A (streaming 'on', two_phase 'on', publication_names '"it''s","p, (q)"')`: "" +
+		`START_REPLICATION SLOT "a" LOGICAL 1/A (messages 'true', "publication_names" '"it''s","p, (q)"')`,
+	`START_REPLICATION SLOT a LOGICAL 0/0 ("proto_version" '1', "messages" 'false')`: "" +
+		`START_REPLICATION SLOT "a" LOGICAL 0/0 (messages 'true', "proto_version" '1')`,
 }
 
 func TestCommandsForShards(t *testing.T) {

@@ -182,7 +182,8 @@ func TestOrder(t *testing.T) {
 func TestPartBeforeSlot(t *testing.T) {
 	for _, kind := range []marker.Kind{marker.Decides, marker.Part} {
 		o := newOrder()
-		a, b := &source{link: &link{shard: topology.Shard{Name: "a"}}, start: slots.Start{WAL: "a"}}, &source{link: &link{shard: topology.Shard{Name: "b"}}, start: slots.Start{WAL: "b"}}
+		a, b := &source{link: &link{shard: topology.Shard{Name: "a"}}, start: slots.Start{WAL: "a"}},
+			&source{link: &link{shard: topology.Shard{Name: "b"}}, start: slots.Start{WAL: "b"}}
 		o.add(a)
 		o.add(b)
 		a.queue = []*transaction{{source: a, commit: 10, end: 20, part: marker.Marker{Kind: kind, GID: "g", Shards: []string{"b"}}}}

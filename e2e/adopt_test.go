@@ -27,7 +27,8 @@ const adoptedSchema = `
 	CREATE TABLE projects (id serial PRIMARY KEY, owner_id int NOT NULL REFERENCES users ON DELETE CASCADE, title text);
 	CREATE TABLE tracks (id serial PRIMARY KEY, project_id int NOT NULL REFERENCES projects ON DELETE CASCADE, isrc text UNIQUE);
 	CREATE TABLE plays (track_id int NOT NULL REFERENCES tracks ON DELETE CASCADE, day int, PRIMARY KEY (track_id, day));
-	CREATE TABLE likes (user_id int NOT NULL REFERENCES users ON DELETE CASCADE, track_id int NOT NULL REFERENCES tracks ON DELETE CASCADE, PRIMARY KEY (user_id, track_id));
+	CREATE TABLE likes (user_id int NOT NULL REFERENCES users ON DELETE CASCADE, track_id int NOT NULL REFERENCES tracks ` +
+	`ON DELETE CASCADE, PRIMARY KEY (user_id, track_id));
 	COMMENT ON CONSTRAINT tracks_project_id_fkey ON tracks IS 'its album';
 	COMMENT ON CONSTRAINT likes_track_id_fkey ON likes IS 'what is liked';
 	INSERT INTO plans VALUES ('free');
@@ -38,7 +39,8 @@ const adoptedSchema = `
 	INSERT INTO likes SELECT id, 301 - id FROM users`
 
 // adoptedRows returns a line for each user, with what belongs to that user.
-const adoptedRows = `SELECT concat_ws(' ', u.email, t.isrc, y.day, l.track_id) FROM users u JOIN projects p ON p.owner_id = u.id JOIN tracks t ON t.project_id = p.id
+const adoptedRows = `SELECT concat_ws(' ', u.email, t.isrc, y.day, l.track_id) FROM users u JOIN projects p ` +
+	`ON p.owner_id = u.id JOIN tracks t ON t.project_id = p.id
 	JOIN plays y ON y.track_id = t.id JOIN likes l ON l.user_id = u.id ORDER BY u.id`
 
 // TestAdopt follows docs/start/adopt.md from one server with rows and clients to three shards, and back. It does what the command prints, and nothing else.
@@ -47,7 +49,8 @@ func TestAdopt(t *testing.T) {
 	ctx, ctl := t.Context(), buildShardctl(t)
 	old := startServer(t, map[string]string{"wal_level": "replica", "max_prepared_transactions": "0", "shared_preload_libraries": "pg_stat_statements"})
 	spare := startServer(t, nil)
-	psql(t, old, "CREATE ROLE app LOGIN PASSWORD 'app';\nCREATE DATABASE app OWNER app;\n\\connect app\nCREATE EXTENSION pg_stat_statements;\nSET ROLE app;\n"+adoptedSchema)
+	psql(t, old, "CREATE ROLE app LOGIN PASSWORD 'app';\nCREATE DATABASE app OWNER app;\n\\connect app\n"+
+		"CREATE EXTENSION pg_stat_statements;\nSET ROLE app;\n"+adoptedSchema)
 	direct, dump := old.DSNAs("app", "app", "app"), dumpSchema(t, old)
 	at, err := harness.FreeAddresses()
 	if err != nil {
@@ -180,7 +183,8 @@ func adoptedClients(t *testing.T, dsn string) (stop func() []string) {
 	}
 	loop(func(conn *pgx.Conn) error {
 		var isrc string
-		return conn.QueryRow(ctx, "SELECT t.isrc FROM users u JOIN projects p ON p.owner_id = u.id JOIN tracks t ON t.project_id = p.id WHERE u.email = $1", "7@x").Scan(&isrc)
+		return conn.QueryRow(ctx, "SELECT t.isrc FROM users u JOIN projects p ON p.owner_id = u.id JOIN tracks t ON t.project_id = p.id WHERE u.email = $1",
+			"7@x").Scan(&isrc)
 	})
 	loop(func(conn *pgx.Conn) error {
 		last++
@@ -274,7 +278,9 @@ func startServer(t *testing.T, settings map[string]string) *postgres.Server {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	server, err := postgres.New(postgres.Config{Binaries: binaries, Name: "old", Dir: filepath.Join(dir, "data"), Log: filepath.Join(dir, "start.log"), Ephemeral: true, Settings: settings})
+	server, err := postgres.New(postgres.Config{
+		Binaries: binaries, Name: "old", Dir: filepath.Join(dir, "data"), Log: filepath.Join(dir, "start.log"), Ephemeral: true, Settings: settings,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

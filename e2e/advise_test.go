@@ -16,7 +16,8 @@ func TestAdvise(t *testing.T) {
 	ctl := buildShardctl(t)
 	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: 2, Args: []string{"--proxies", "2", "--servers", "1"}})
 	app := connect(t, c.Proxies[0].DSN)
-	app.must(t, "CREATE TABLE remarks (id serial PRIMARY KEY, user_id int, topic int); INSERT INTO remarks (user_id, topic) SELECT n % 7, n FROM generate_series(1, 100) n")
+	app.must(t, "CREATE TABLE remarks (id serial PRIMARY KEY, user_id int, topic int); "+
+		"INSERT INTO remarks (user_id, topic) SELECT n % 7, n FROM generate_series(1, 100) n")
 	run := func(status int, want string, args ...string) string {
 		t.Helper()
 		out, got := ctl.run(t, c.Proxies[1].DSN, append([]string{"advise"}, args...)...)

@@ -245,7 +245,8 @@ func (c *changesTest) positions(t *testing.T) {
 	}
 	again(0, first[6:])
 	c.must(t, r, "DROP_REPLICATION_SLOT pos")
-	if left := onShard(t, c.Shards[0], "SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'pos%' UNION ALL SELECT name FROM shardproxy.stream_rounds WHERE name = 'pos'"); len(left) > 0 {
+	if left := onShard(t, c.Shards[0], "SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'pos%' "+
+		"UNION ALL SELECT name FROM shardproxy.stream_rounds WHERE name = 'pos'"); len(left) > 0 {
 		t.Errorf("after DROP_REPLICATION_SLOT there is still %v", left)
 	}
 }
@@ -287,7 +288,8 @@ func (c *changesTest) snapshots(t *testing.T) {
 				c.must(t, r, "COMMIT")
 			}
 			if things != 20 || copied != 20 || kinds != 1 || own != 0 {
-				t.Errorf("shards %q: %d rows, %d by COPY, %d of the reference table, %d schemas of shardproxy; want 20, 20, 1, 0", shards, things, copied, kinds, own)
+				t.Errorf("shards %q: %d rows, %d by COPY, %d of the reference table, %d schemas of shardproxy; want 20, 20, 1, 0",
+					shards, things, copied, kinds, own)
 			}
 		}
 		c.app.must(t, "DELETE FROM things WHERE id > 20")
@@ -375,7 +377,8 @@ func (c *changesTest) lostSlot(t *testing.T) {
 	c.must(t, r, "CREATE_REPLICATION_SLOT lost LOGICAL pgoutput")
 	c.app.must(t, "UPDATE parts SET id = id + 100")
 	onShard(t, c.Shards[1], "SELECT pg_drop_replication_slot('lost_s2')")
-	if _, err := r.rows(c.ctx, "START_REPLICATION SLOT lost LOGICAL 0/0 (proto_version '1', publication_names 'parts')"); sqlState(err) != "55000" || !strings.Contains(err.Error(), "shard s2") {
+	if _, err := r.rows(c.ctx, "START_REPLICATION SLOT lost LOGICAL 0/0 (proto_version '1', publication_names 'parts')"); sqlState(err) != "55000" ||
+		!strings.Contains(err.Error(), "shard s2") {
 		t.Fatalf("START_REPLICATION without the slot of s2: %v, want 55000 that names the shard", err)
 	}
 	single := c.reader(t, shardDSN(c.DSN(), "s2"))

@@ -17,7 +17,8 @@ import (
 // firstCopyIsCut makes replication slots while transfers between the shards commit. Each copy must have whole transfers, and its stream exactly the others.
 // The streams come from the other proxy, which knows only what the shards store.
 func (c *changesTest) firstCopyIsCut(t *testing.T) {
-	c.app.must(t, "CREATE TABLE postings (id bigint, user_id bigint, amount int NOT NULL, PRIMARY KEY (id, user_id)); CREATE PUBLICATION postings FOR TABLE postings")
+	c.app.must(t,
+		"CREATE TABLE postings (id bigint, user_id bigint, amount int NOT NULL, PRIMARY KEY (id, user_id)); CREATE PUBLICATION postings FOR TABLE postings")
 	defer c.app.must(t, "DROP PUBLICATION postings; DROP TABLE postings")
 	progress, stop := c.transfer(t)
 	defer stop()
@@ -102,7 +103,8 @@ func (c *changesTest) transfer(t *testing.T) (progress, stop func()) {
 			}
 			defer conn.Close(c.ctx)
 			for ctx.Err() == nil {
-				sql := fmt.Sprintf("BEGIN; INSERT INTO postings VALUES (%d, %d, -%[1]d); INSERT INTO postings VALUES (%[1]d, %[3]d, %[1]d); COMMIT", ids.Add(1), users[w%2], users[1-w%2])
+				sql := fmt.Sprintf("BEGIN; INSERT INTO postings VALUES (%d, %d, -%[1]d); INSERT INTO postings VALUES (%[1]d, %[3]d, %[1]d); COMMIT",
+					ids.Add(1), users[w%2], users[1-w%2])
 				if _, err := conn.Exec(c.ctx, sql).ReadAll(); err != nil {
 					t.Errorf("%s: %v", sql, err)
 					return

@@ -50,7 +50,8 @@ func (c *changesTest) warehouses(t *testing.T) {
 	}
 	each, one := connect(t, dsns[0]), connect(t, dsns[1])
 	subscribe := func(warehouse *session, name, shard, with string) {
-		warehouse.mustf(t, "CREATE SUBSCRIPTION %s CONNECTION '%s&application_name=%[1]s' PUBLICATION everything %[3]s", name, shardDSN(c.Proxies[1].DSN, shard), with)
+		warehouse.mustf(t, "CREATE SUBSCRIPTION %s CONNECTION '%s&application_name=%[1]s' PUBLICATION everything %[3]s",
+			name, shardDSN(c.Proxies[1].DSN, shard), with)
 	}
 	progress, stop := c.writeForWarehouses(t)
 	subscribe(each, "each_s1", "s1", "")

@@ -49,7 +49,8 @@ func testQuietCatalog(t *testing.T, c *faultCluster) {
 		for range n {
 			waitFor(t, "the lease is renewed", func() bool {
 				var until string
-				if err := conn.QueryRow(t.Context(), "SELECT expires_at::text FROM shardproxy.coordinator WHERE expires_at > clock_timestamp()").Scan(&until); err != nil || until == last {
+				if err := conn.QueryRow(t.Context(),
+					"SELECT expires_at::text FROM shardproxy.coordinator WHERE expires_at > clock_timestamp()").Scan(&until); err != nil || until == last {
 					return false
 				}
 				last = until
@@ -222,7 +223,8 @@ func testGossipAndCatalogCut(t *testing.T, c *faultCluster) {
 	if !strings.Contains(c.proxies[2].Log(), "the catalog does not answer") {
 		t.Errorf("its log does not tell:\n%s", c.proxies[2].Log())
 	}
-	if line, failed := c.proxies[2].console(t).simple(&entry{sql: "ADD REFERENCE fault_never"}).failed(); !failed || !strings.HasPrefix(line, "error ERROR 57P03 ") {
+	if line, failed := c.proxies[2].console(t).simple(&entry{sql: "ADD REFERENCE fault_never"}).failed(); !failed ||
+		!strings.HasPrefix(line, "error ERROR 57P03 ") {
 		t.Errorf("a change through the proxy that is cut off: %q", line)
 	}
 	c.cutGossip(2, false)

@@ -148,7 +148,8 @@ func parseLife(t *testing.T, names []string) crashLife {
 }
 
 // TestMoveCrashes kills, at every state of a move, each of those who take part in it, and starts them again, while clients write
-// through all proxies. The move comes to its end all the same, nothing is left of it, the book of the clients is right, and no row lacks the one to which it refers.
+// through all proxies. The move comes to its end all the same, nothing is left of it, the book of the clients is right,
+// and no row lacks the one to which it refers.
 //
 // It runs a life of each way that a move can go, of those that a seed says; make soak runs all of them.
 func TestMoveCrashes(t *testing.T) {

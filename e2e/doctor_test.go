@@ -118,12 +118,30 @@ func TestDoctor(t *testing.T) {
 	}{
 		{1, "ALTER TABLE doc_users ADD age int", "ALTER TABLE doc_users DROP age", "error", "s2: column age of public.doc_users is not on s1", false},
 		{2, "DROP INDEX doc_name", "CREATE INDEX doc_name ON doc_users (name)", "error", "s3: index doc_name of public.doc_users is missing", false},
-		{2, "UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'doc_name'::regclass", "UPDATE pg_index SET indisvalid = true WHERE indexrelid = 'doc_name'::regclass", "error", "index doc_name of public.doc_users is invalid here, valid on s1", false},
-		{0, "CREATE INDEX doc_left ON doc_plans (code); UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'doc_left'::regclass", "DROP INDEX doc_left", "error", "index public.doc_left of public.doc_plans is invalid", false},
-		{3, "GRANT SELECT ON doc_plans TO pg_monitor", "REVOKE ALL ON doc_plans FROM pg_monitor", "warning", "s4: privilege SELECT of pg_monitor on table public.doc_plans is not on s1", false},
-		{1, "CREATE PUBLICATION shardproxy_move_4711 FOR TABLE doc_users", "DROP PUBLICATION shardproxy_move_4711", "warning", "s2: publication shardproxy_move_4711 belongs to no move that is under way", false},
-		{1, past + "INSERT INTO doc_users VALUES (" + strconv.Itoa(foreign) + ")", past + "DELETE FROM doc_users WHERE user_id = " + strconv.Itoa(foreign), "error", "s2: public.doc_users has 1 row of keys that the shard does not own", true},
-		{3, past + "DELETE FROM doc_plans WHERE code = 'a'", past + "INSERT INTO doc_plans VALUES ('a')", "error", "s4: public.doc_plans has 1 row here, 2 on s1", true},
+		{
+			2, "UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'doc_name'::regclass", "UPDATE pg_index SET indisvalid = true " +
+				"WHERE indexrelid = 'doc_name'::regclass", "error", "index doc_name of public.doc_users is invalid here, valid on s1", false,
+		},
+		{
+			0, "CREATE INDEX doc_left ON doc_plans (code); UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'doc_left'::regclass",
+			"DROP INDEX doc_left", "error", "index public.doc_left of public.doc_plans is invalid", false,
+		},
+		{
+			3, "GRANT SELECT ON doc_plans TO pg_monitor", "REVOKE ALL ON doc_plans FROM pg_monitor", "warning",
+			"s4: privilege SELECT of pg_monitor on table public.doc_plans is not on s1", false,
+		},
+		{
+			1, "CREATE PUBLICATION shardproxy_move_4711 FOR TABLE doc_users", "DROP PUBLICATION shardproxy_move_4711",
+			"warning", "s2: publication shardproxy_move_4711 belongs to no move that is under way", false,
+		},
+		{
+			1, past + "INSERT INTO doc_users VALUES (" + strconv.Itoa(foreign) + ")", past + "DELETE FROM doc_users WHERE user_id = " + strconv.Itoa(foreign),
+			"error", "s2: public.doc_users has 1 row of keys that the shard does not own", true,
+		},
+		{
+			3, past + "DELETE FROM doc_plans WHERE code = 'a'", past + "INSERT INTO doc_plans VALUES ('a')",
+			"error", "s4: public.doc_plans has 1 row here, 2 on s1", true,
+		},
 	} {
 		var args []string
 		if test.deep {

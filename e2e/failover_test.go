@@ -138,7 +138,8 @@ func (l *ledgerTest) failOver(t *testing.T, b *book, name string, fault func(*te
 	defer cancel()
 	go func() {
 		for ctx.Err() == nil {
-			if out, err := runPgbench(context.WithoutCancel(ctx), l.dsns[0], "-n", "-S", "-M", "prepared", "-c", "4", "-T", "1"); err != nil || !strings.Contains(out, "number of failed transactions: 0 ") {
+			if out, err := runPgbench(context.WithoutCancel(ctx), l.dsns[0], "-n", "-S", "-M", "prepared", "-c", "4", "-T", "1"); err != nil ||
+				!strings.Contains(out, "number of failed transactions: 0 ") {
 				reads <- fmt.Errorf("pgbench: %w\n%s", err, out)
 				return
 			}

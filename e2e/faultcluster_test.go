@@ -69,7 +69,8 @@ func newFaultCluster(t *testing.T, replicated ...int) *faultCluster {
 	c.catalog = server()
 	for i := range shardCount {
 		c.shards = append(c.shards, server())
-		c.relays = append(c.relays, newRelay(t, fmt.Sprintf("%s:%d", c.shards[i].Host, c.shards[i].Port), false, func(netip.AddrPort, bool) bool { return false }))
+		c.relays = append(c.relays,
+			newRelay(t, fmt.Sprintf("%s:%d", c.shards[i].Host, c.shards[i].Port), false, func(netip.AddrPort, bool) bool { return false }))
 	}
 	for _, i := range replicated {
 		c.standby[i] = c.shards[i].Replica(t, options)

@@ -51,7 +51,8 @@ func TestRemoveFirstShard(t *testing.T) {
 	s.must(t, `SELECT queue.make('mail'); INSERT INTO queue.job VALUES ('mail', 1); SELECT nextval('down');
 		INSERT INTO users SELECT generate_series(1, 40); INSERT INTO tasks (user_id) SELECT id FROM users`)
 	s.must(t, "CREATE PUBLICATION logs")
-	s.must(t, "SELECT queue.run('CREATE TABLE queue.log (id serial PRIMARY KEY); INSERT INTO queue.log DEFAULT VALUES; ALTER PUBLICATION logs ADD TABLE queue.log')")
+	s.must(t,
+		"SELECT queue.run('CREATE TABLE queue.log (id serial PRIMARY KEY); INSERT INTO queue.log DEFAULT VALUES; ALTER PUBLICATION logs ADD TABLE queue.log')")
 	if _, said, status := ctl.run("shard", "remove", "s1"); status == 0 || !strings.Contains(said, "owns key ranges") {
 		t.Errorf("shard remove before the drain: status %d, %s", status, said)
 	}
@@ -74,7 +75,8 @@ func TestRemoveFirstShard(t *testing.T) {
 	for sql, want := range map[string]int64{
 		"SELECT count(DISTINCT id) FROM notes": done[0] + done[1], "SELECT count(*) FROM tasks": 20 + done[2], "SELECT n FROM users WHERE id = 1": done[3],
 		"SELECT count(*) FROM queue.job": 2, "SELECT nextval('down')": -3,
-		"INSERT INTO queue.log DEFAULT VALUES RETURNING id": 2, "SELECT count(*) FROM pg_publication_tables WHERE pubname = 'logs'": 1, "SELECT count(*) FROM pg_prepared_xacts": 0,
+		"INSERT INTO queue.log DEFAULT VALUES RETURNING id": 2, "SELECT count(*) FROM pg_publication_tables WHERE pubname = 'logs'": 1,
+		"SELECT count(*) FROM pg_prepared_xacts": 0,
 	} {
 		if got := firstColumn(s.must(t, sql)); got != fmt.Sprint(want) {
 			t.Errorf("%s = %s, want %d", sql, got, want)

@@ -108,8 +108,9 @@ func TestLiveGain(t *testing.T) {
 	connect(t, c.Proxies[0].Admin).must(t, "SET placement.reference_writes_alarm = 50") // more than one proxy has seen in two rounds of work
 	connect(t, c.Proxies[0].Admin).must(t, "SET placement.reference_bytes_alarm = 10000")
 	for command, want := range map[string]string{
-		"SHOW TABLE STATS": `^\[\[public visits reference +\d+ \d+ written \d+ times .*; takes \d+ kB .* shardctl advise .*\[public posts sharded user_id +\d+ \d+ `,
-		"DOCTOR":           `gain public.visits warning a reference table: written \d+ times .* shardctl advise`,
+		"SHOW TABLE STATS": `^\[\[public visits reference +\d+ \d+ written \d+ times .*; ` +
+			`takes \d+ kB .* shardctl advise .*\[public posts sharded user_id +\d+ \d+ `,
+		"DOCTOR": `gain public.visits warning a reference table: written \d+ times .* shardctl advise`,
 	} {
 		waitFor(t, command+" to match "+want, func() bool {
 			rows, err := rowsAt(t.Context(), c.Proxies[0].Admin, command)

@@ -25,12 +25,14 @@ const growSchema = `
 	CREATE TYPE pair AS (a int, b text);
 	CREATE SEQUENCE counter START 5;
 	CREATE TABLE users (id bigint PRIMARY KEY, email email, mood "Odd schema"."Mood" DEFAULT 'sad', p pair, n int NOT NULL DEFAULT 0);
-	CREATE TABLE "Odd schema"."Odd ""table" (user_id bigint REFERENCES users, "Id" int GENERATED ALWAYS AS IDENTITY, s serial, note text, PRIMARY KEY (user_id, "Id"));
+	CREATE TABLE "Odd schema"."Odd ""table" (user_id bigint REFERENCES users, "Id" int GENERATED ALWAYS AS IDENTITY, ` +
+	`s serial, note text, PRIMARY KEY (user_id, "Id"));
 	CREATE TABLE log (user_id bigint, at date, PRIMARY KEY (user_id, at)) PARTITION BY RANGE (at);
 	CREATE TABLE log_1 PARTITION OF log FOR VALUES FROM ('2020-01-01') TO ('2021-01-01');
 	CREATE TABLE log_rest PARTITION OF log DEFAULT;
 	CREATE TABLE plans (id int PRIMARY KEY, name text, price numeric, twice numeric GENERATED ALWAYS AS (price * 2) STORED, n bigint NOT NULL DEFAULT 0);
-	CREATE TABLE "Odd schema"."Rates" (plan int REFERENCES plans, cur text, rate float8, p pair, tags text[], raw bytea, mood "Odd schema"."Mood", PRIMARY KEY (plan, cur)) PARTITION BY LIST (cur);
+	CREATE TABLE "Odd schema"."Rates" (plan int REFERENCES plans, cur text, rate float8, p pair, tags text[], ` +
+	`raw bytea, mood "Odd schema"."Mood", PRIMARY KEY (plan, cur)) PARTITION BY LIST (cur);
 	CREATE TABLE "Odd schema".rates_eur PARTITION OF "Odd schema"."Rates" FOR VALUES IN ('eur');
 	CREATE TABLE "Odd schema".rates_rest PARTITION OF "Odd schema"."Rates" DEFAULT;
 	CREATE TABLE loose (a int, b text);
@@ -48,7 +50,8 @@ const growSchema = `
 
 // growContents is one row with what the shards must agree on.
 const growContents = `SELECT (SELECT md5(string_agg(t::text, ',' ORDER BY t::text COLLATE "C")) FROM plans t),
-	(SELECT string_agg(t::text, ',' ORDER BY t::text COLLATE "C") FROM "Odd schema"."Rates" t), (SELECT string_agg(t::text, ',' ORDER BY t::text COLLATE "C") FROM loose t),
+	(SELECT string_agg(t::text, ',' ORDER BY t::text COLLATE "C") FROM "Odd schema"."Rates" t), ` +
+	`(SELECT string_agg(t::text, ',' ORDER BY t::text COLLATE "C") FROM loose t),
 	(SELECT count(*) > 0 FROM cheap), (SELECT twice(4)), (SELECT count(*) FROM "Odd schema".rates_eur)`
 
 // TestGrow makes empty databases shards while writers of sharded and reference tables run through two proxies, and none of them
@@ -209,14 +212,16 @@ func growRefused(t *testing.T, c *harness.Cluster, ctl *controller, spare harnes
 	}
 	onShardAsSuper(t, spare, "ALTER ROLE app PASSWORD 'app'")
 	onShardAsSuper(t, c.Shards[0], "CREATE ROLE reader; GRANT SELECT ON plans TO reader")
-	if _, errOut, status := ctl.run("shard", "add", "s3", at(spare, "app")); status != 1 || !strings.Contains(errOut, "the new server lacks roles that own something on shard s1, or have rights there: reader") {
+	if _, errOut, status := ctl.run("shard", "add", "s3", at(spare, "app")); status != 1 ||
+		!strings.Contains(errOut, "the new server lacks roles that own something on shard s1, or have rights there: reader") {
 		t.Errorf("a role that is missing: status %d, %s", status, errOut)
 	}
 	onShardAsSuper(t, c.Shards[0], "REVOKE SELECT ON plans FROM reader; DROP ROLE reader")
 	if after := ctl.ok("shards"); after != before {
 		t.Errorf("before\n%s\nafter\n%s", before, after)
 	}
-	if n := onShard(t, spare, "SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname IN ('public', 'shardproxy')")[0][0]; n != "0" {
+	if n := onShard(t, spare,
+		"SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname IN ('public', 'shardproxy')")[0][0]; n != "0" {
 		t.Errorf("the database of the new shard has %s relations", n)
 	}
 }

@@ -15,8 +15,10 @@ import (
 // may be on other shards.
 var lookedAt = []string{
 	"CREATE TABLE look_kinds (id int PRIMARY KEY, label text NOT NULL)",
-	"CREATE TABLE look_projects (id uuid PRIMARY KEY, user_id bigint NOT NULL, kind int REFERENCES look_kinds, parent uuid, code text, region int, UNIQUE (region, code), UNIQUE (user_id, id))",
-	"CREATE TABLE look_tracks (user_id bigint NOT NULL, id int, project_id uuid NOT NULL, own_id uuid, late_id uuid, region int, code text, PRIMARY KEY (user_id, id), FOREIGN KEY (user_id, own_id) REFERENCES look_projects (user_id, id))",
+	"CREATE TABLE look_projects (id uuid PRIMARY KEY, user_id bigint NOT NULL, kind int REFERENCES look_kinds, " +
+		"parent uuid, code text, region int, UNIQUE (region, code), UNIQUE (user_id, id))",
+	"CREATE TABLE look_tracks (user_id bigint NOT NULL, id int, project_id uuid NOT NULL, own_id uuid, " +
+		"late_id uuid, region int, code text, PRIMARY KEY (user_id, id), FOREIGN KEY (user_id, own_id) REFERENCES look_projects (user_id, id))",
 	"CREATE VIEW look_view AS SELECT user_id, code FROM look_tracks",
 }
 
@@ -33,51 +35,68 @@ var introspecting = []string{
 	"SELECT relname, relkind, nspname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relname LIKE 'look%' ORDER BY 1",
 	"SELECT nspname FROM pg_namespace WHERE nspname !~ '^pg_' ORDER BY 1",
 	"SELECT schema_name FROM information_schema.schemata WHERE schema_name !~ '^pg_(toast_)?temp' ORDER BY 1",
-	"SELECT table_schema, table_name, table_type FROM information_schema.tables WHERE table_schema NOT IN ('public', 'information_schema', 'pg_catalog') OR table_name LIKE 'look%' ORDER BY 1, 2",
+	"SELECT table_schema, table_name, table_type FROM information_schema.tables " +
+		"WHERE table_schema NOT IN ('public', 'information_schema', 'pg_catalog') OR table_name LIKE 'look%' ORDER BY 1, 2",
 	"SELECT t.typname FROM pg_type t JOIN pg_class c ON c.oid = t.typrelid WHERE c.relname ~ '^look' ORDER BY 1",
 	"SELECT * FROM information_schema.table_constraints WHERE table_name LIKE 'look%' AND constraint_type <> 'CHECK' ORDER BY table_name, constraint_name",
 	"SELECT * FROM information_schema.referential_constraints WHERE constraint_name LIKE 'look%' ORDER BY constraint_name",
 	"SELECT * FROM information_schema.key_column_usage WHERE table_name LIKE 'look%' ORDER BY constraint_name, ordinal_position",
-	"SELECT * FROM information_schema.constraint_column_usage WHERE constraint_name LIKE 'look%' AND constraint_name NOT LIKE '%_not_null' ORDER BY table_name, constraint_name, column_name",
+	"SELECT * FROM information_schema.constraint_column_usage WHERE constraint_name LIKE 'look%' " +
+		"AND constraint_name NOT LIKE '%_not_null' ORDER BY table_name, constraint_name, column_name",
 	"SELECT * FROM information_schema.constraint_table_usage WHERE constraint_name LIKE 'look%' ORDER BY table_name, constraint_name",
 	"SELECT trigger_name, event_object_table FROM information_schema.triggers ORDER BY 1, 2",
-	"SELECT information_schema.table_constraints.constraint_name FROM information_schema.table_constraints WHERE information_schema.table_constraints.table_name = 'look_projects' AND constraint_type = 'FOREIGN KEY' ORDER BY 1",
+	"SELECT information_schema.table_constraints.constraint_name FROM information_schema.table_constraints " +
+		"WHERE information_schema.table_constraints.table_name = 'look_projects' AND constraint_type = 'FOREIGN KEY' ORDER BY 1",
 
 	// Django: all constraints of a table
-	`SELECT c.conname, array(SELECT a.attname FROM unnest(c.conkey) WITH ORDINALITY k(num, at) JOIN pg_attribute a ON a.attnum = k.num WHERE a.attrelid = c.conrelid ORDER BY k.at),
+	`SELECT c.conname, array(SELECT a.attname FROM unnest(c.conkey) WITH ORDINALITY k(num, at) JOIN pg_attribute a ` +
+		`ON a.attnum = k.num WHERE a.attrelid = c.conrelid ORDER BY k.at),
 		c.contype, (SELECT to_table.relname || '.' || to_column.attname FROM pg_attribute to_column JOIN pg_class to_table ON to_table.oid = to_column.attrelid
 			WHERE to_column.attrelid = c.confrelid AND to_column.attnum = c.confkey[1]), cl.reloptions
-		FROM pg_constraint c JOIN pg_class cl ON cl.oid = c.conrelid WHERE cl.relname = 'look_tracks' AND pg_catalog.pg_table_is_visible(cl.oid) AND c.contype <> 'n' ORDER BY 1`,
-	`SELECT a1.attname, c2.relname, a2.attname, con.condeferrable, con.condeferred FROM pg_constraint con LEFT JOIN pg_class c1 ON con.conrelid = c1.oid LEFT JOIN pg_class c2 ON con.confrelid = c2.oid
-		LEFT JOIN pg_attribute a1 ON c1.oid = a1.attrelid AND a1.attnum = con.conkey[1] LEFT JOIN pg_attribute a2 ON c2.oid = a2.attrelid AND a2.attnum = con.confkey[1]
+		FROM pg_constraint c JOIN pg_class cl ON cl.oid = c.conrelid WHERE cl.relname = 'look_tracks' ` +
+		`AND pg_catalog.pg_table_is_visible(cl.oid) AND c.contype <> 'n' ORDER BY 1`,
+	`SELECT a1.attname, c2.relname, a2.attname, con.condeferrable, con.condeferred FROM pg_constraint con ` +
+		`LEFT JOIN pg_class c1 ON con.conrelid = c1.oid LEFT JOIN pg_class c2 ON con.confrelid = c2.oid
+		LEFT JOIN pg_attribute a1 ON c1.oid = a1.attrelid AND a1.attnum = con.conkey[1] LEFT JOIN pg_attribute a2 ` +
+		`ON c2.oid = a2.attrelid AND a2.attnum = con.confkey[1]
 		WHERE c1.relname = 'look_tracks' AND con.contype = 'f' AND pg_catalog.pg_table_is_visible(c1.oid) ORDER BY 1, 2, 3`,
 
 	// Rails: foreign keys with their actions
-	`SELECT t2.oid::regclass::text AS to_table, c.conname AS name, c.confupdtype AS on_update, c.confdeltype AS on_delete, c.convalidated AS valid, c.condeferrable AS deferrable, c.condeferred AS deferred, c.conkey, c.confkey
+	`SELECT t2.oid::regclass::text AS to_table, c.conname AS name, c.confupdtype AS on_update, ` +
+		`c.confdeltype AS on_delete, c.convalidated AS valid, c.condeferrable AS deferrable, c.condeferred AS deferred, c.conkey, c.confkey
 		FROM pg_constraint c JOIN pg_class t1 ON c.conrelid = t1.oid JOIN pg_class t2 ON c.confrelid = t2.oid JOIN pg_namespace n ON c.connamespace = n.oid
 		WHERE c.contype = 'f' AND t1.relname = 'look_tracks' AND n.nspname = ANY (current_schemas(false)) ORDER BY c.conname`,
 
 	// SQLAlchemy: definitions of foreign keys, to be taken apart
 	`SELECT k.relname, r.conname, r.condef, r.conkey FROM pg_catalog.pg_class k LEFT OUTER JOIN (
 		SELECT c.conrelid, c.conname, pg_catalog.pg_get_constraintdef(c.oid, true) AS condef, n.nspname, c.conkey
-		FROM pg_catalog.pg_constraint c JOIN pg_catalog.pg_class p ON p.oid = c.confrelid JOIN pg_catalog.pg_namespace n ON n.oid = p.relnamespace WHERE c.contype = 'f') r ON r.conrelid = k.oid
-		WHERE k.relkind IN ('r', 'p', 'f') AND pg_catalog.pg_table_is_visible(k.oid) AND k.relname IN ('look_projects', 'look_tracks', 'look_kinds') ORDER BY 1, 2`,
+		FROM pg_catalog.pg_constraint c JOIN pg_catalog.pg_class p ON p.oid = c.confrelid JOIN pg_catalog.pg_namespace n ` +
+		`ON n.oid = p.relnamespace WHERE c.contype = 'f') r ON r.conrelid = k.oid
+		WHERE k.relkind IN ('r', 'p', 'f') AND pg_catalog.pg_table_is_visible(k.oid) ` +
+		`AND k.relname IN ('look_projects', 'look_tracks', 'look_kinds') ORDER BY 1, 2`,
 
 	// Prisma and Drizzle: pairs of columns
-	`SELECT con.conname, att2.attname AS child, cl.relname AS parent, att.attname AS referred, con.confdeltype, con.confupdtype, row_number() OVER (PARTITION BY con.oid ORDER BY con.at) AS at
-		FROM (SELECT unnest(c.conkey) AS parent, unnest(c.confkey) AS child, generate_subscripts(c.conkey, 1) AS at, c.oid, c.confrelid, c.conrelid, c.conname, c.confdeltype, c.confupdtype
-			FROM pg_class cl JOIN pg_namespace ns ON cl.relnamespace = ns.oid JOIN pg_constraint c ON c.conrelid = cl.oid WHERE ns.nspname = ANY ('{public}') AND c.contype = 'f') con
-		JOIN pg_attribute att ON att.attrelid = con.confrelid AND att.attnum = con.child JOIN pg_class cl ON cl.oid = con.confrelid JOIN pg_attribute att2 ON att2.attrelid = con.conrelid AND att2.attnum = con.parent
+	`SELECT con.conname, att2.attname AS child, cl.relname AS parent, att.attname AS referred, con.confdeltype, ` +
+		`con.confupdtype, row_number() OVER (PARTITION BY con.oid ORDER BY con.at) AS at
+		FROM (SELECT unnest(c.conkey) AS parent, unnest(c.confkey) AS child, generate_subscripts(c.conkey, 1) AS at, ` +
+		`c.oid, c.confrelid, c.conrelid, c.conname, c.confdeltype, c.confupdtype
+			FROM pg_class cl JOIN pg_namespace ns ON cl.relnamespace = ns.oid JOIN pg_constraint c ` +
+		`ON c.conrelid = cl.oid WHERE ns.nspname = ANY ('{public}') AND c.contype = 'f') con
+		JOIN pg_attribute att ON att.attrelid = con.confrelid AND att.attnum = con.child JOIN pg_class cl ` +
+		`ON cl.oid = con.confrelid JOIN pg_attribute att2 ON att2.attrelid = con.conrelid AND att2.attnum = con.parent
 		WHERE con.conname LIKE 'look%' ORDER BY con.conname, at`,
 
 	// Hibernate, by the JDBC driver: keys with the index to which they lead
-	`SELECT pkc.relname, pka.attname, fkc.relname, fka.attname, pos.n, con.conname, pkic.relname FROM pg_catalog.pg_class pkc, pg_catalog.pg_attribute pka, pg_catalog.pg_class fkc, pg_catalog.pg_attribute fka,
+	`SELECT pkc.relname, pka.attname, fkc.relname, fka.attname, pos.n, con.conname, pkic.relname ` +
+		`FROM pg_catalog.pg_class pkc, pg_catalog.pg_attribute pka, pg_catalog.pg_class fkc, pg_catalog.pg_attribute fka,
 		pg_catalog.pg_constraint con, pg_catalog.generate_series(1, 32) pos(n), pg_catalog.pg_class pkic
-		WHERE pkc.oid = pka.attrelid AND pka.attnum = con.confkey[pos.n] AND con.confrelid = pkc.oid AND fkc.oid = fka.attrelid AND fka.attnum = con.conkey[pos.n] AND con.conrelid = fkc.oid
+		WHERE pkc.oid = pka.attrelid AND pka.attnum = con.confkey[pos.n] AND con.confrelid = pkc.oid ` +
+		`AND fkc.oid = fka.attrelid AND fka.attnum = con.conkey[pos.n] AND con.conrelid = fkc.oid
 		AND con.contype = 'f' AND pkic.relkind = 'i' AND pkic.oid = con.conindid AND pkc.relname = 'look_projects' ORDER BY con.conname, pos.n`,
 
 	// others
-	"SELECT d.deptype, d.refobjid::regclass::text, d.refobjsubid FROM pg_depend d JOIN pg_constraint c ON c.oid = d.objid WHERE d.classid = 'pg_constraint'::regclass AND c.conname = 'look_project' ORDER BY 1, 2, 3",
+	"SELECT d.deptype, d.refobjid::regclass::text, d.refobjsubid FROM pg_depend d JOIN pg_constraint c " +
+		"ON c.oid = d.objid WHERE d.classid = 'pg_constraint'::regclass AND c.conname = 'look_project' ORDER BY 1, 2, 3",
 	"SELECT c.conname, c.confdeltype, count(*) FROM pg_constraint c WHERE c.conname LIKE 'look%' AND contype <> 'n' GROUP BY c.oid ORDER BY 1",
 	"SELECT c.tableoid::regclass, c.relname FROM pg_class c WHERE c.relname = 'look_tracks'",
 	"SELECT proname FROM pg_proc WHERE proname LIKE 'shardproxy%'",

@@ -151,7 +151,8 @@ func (l *ledgerTest) tellStory(t *testing.T) {
 	l.storyMu.Lock()
 	defer l.storyMu.Unlock()
 	if t.Failed() {
-		rows, err := l.catalog.Connect(t, "app").Query(t.Context(), "SELECT to_char(at AT TIME ZONE 'UTC', 'HH24:MI:SS.MS') || '           epoch ' || epoch || ': ' || what FROM shardproxy.changes ORDER BY epoch")
+		rows, err := l.catalog.Connect(t, "app").Query(t.Context(),
+			"SELECT to_char(at AT TIME ZONE 'UTC', 'HH24:MI:SS.MS') || '           epoch ' || epoch || ': ' || what FROM shardproxy.changes ORDER BY epoch")
 		if err != nil {
 			t.Fatal(err)
 		}

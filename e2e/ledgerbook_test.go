@@ -134,7 +134,8 @@ func (b *book) check(t *testing.T) {
 	}
 	s := newStored()
 	for table, sql := range map[string]string{
-		"users": "SELECT id, 0, n, m FROM users", "projects": "SELECT creator_user_id, id, 0, 0 FROM projects", "settings": "SELECT user_id, id, v, 0 FROM settings",
+		"users": "SELECT id, 0, n, m FROM users", "projects": "SELECT creator_user_id, id, 0, 0 FROM projects",
+		"settings": "SELECT user_id, id, v, 0 FROM settings",
 	} {
 		for i, shard := range b.harnessShards().Shards {
 			for _, row := range onShard(t, shard, sql) {

@@ -136,7 +136,8 @@ func (c *bookClient) outcome(what string, err error) outcome {
 		code = refused.Code
 		var known bool
 		if result, known = retryable[code]; !known {
-			c.wrong("%s, through proxy %s: %s: undocumented %s: %s (%s) %s", c.name, c.proxies[c.proxy].name, what, code, refused.Message, refused.Detail, refused.Hint)
+			c.wrong("%s, through proxy %s: %s: undocumented %s: %s (%s) %s",
+				c.name, c.proxies[c.proxy].name, what, code, refused.Message, refused.Detail, refused.Hint)
 			result = unknown
 		}
 	} else if life := c.lives[c.proxy].Load(); life == c.life && life%2 == 0 {

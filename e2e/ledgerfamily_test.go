@@ -20,8 +20,8 @@ const (
 	familyTopicsMax = 8 // of one client at a time
 )
 
-// families are topics of users, and rows of any users that refer to them by foreign keys: votes go with their topic, a report keeps it, and replies live with it. A topic
-// belongs to one client, who makes it, changes its key and deletes it. All clients refer to all topics.
+// families are topics of users, and rows of any users that refer to them by foreign keys: votes go with their topic, a report keeps it,
+// and replies live with it. A topic belongs to one client, who makes it, changes its key and deletes it. All clients refer to all topics.
 type families struct {
 	*book
 
@@ -60,8 +60,10 @@ func (b *book) openFamilies(t *testing.T) *families {
 	t.Helper()
 	s := connect(t, b.dsns[0])
 	s.must(t, "CREATE TABLE topics (user_id bigint NOT NULL, id bigserial PRIMARY KEY, name bigint NOT NULL UNIQUE)")
-	s.must(t, "CREATE TABLE votes (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics ON DELETE CASCADE ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
-	s.must(t, "CREATE TABLE reports (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics ON DELETE RESTRICT ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
+	s.must(t, "CREATE TABLE votes (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics "+
+		"ON DELETE CASCADE ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
+	s.must(t, "CREATE TABLE reports (user_id bigint, id bigint, topic bigint NOT NULL REFERENCES topics "+
+		"ON DELETE RESTRICT ON UPDATE CASCADE, PRIMARY KEY (user_id, id))")
 	s.must(t, "CREATE TABLE replies (id bigint, name bigint NOT NULL REFERENCES topics (name) ON DELETE CASCADE, PRIMARY KEY (name, id))")
 	f := &families{book: b, rows: make(map[int64]*referring)}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))

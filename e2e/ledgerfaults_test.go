@@ -66,7 +66,9 @@ func (l *ledgerTest) disturb(t *testing.T, lasts time.Duration) {
 const slowest = 80 * time.Millisecond // is a shard, one way
 
 // faultPhases are those in which moves have the most to lose.
-var faultPhases = []string{"copying", "streaming", "hold", "fenced", "drained", "opened", "returning", "flipped", "released", "verified", "reversing", "cleaning", "aborting"}
+var faultPhases = []string{
+	"copying", "streaming", "hold", "fenced", "drained", "opened", "returning", "flipped", "released", "verified", "reversing", "cleaning", "aborting",
+}
 
 // lieInWait waits a while for a move in some phase.
 func (l *ledgerTest) lieInWait(t *testing.T, phase string) {

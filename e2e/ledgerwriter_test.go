@@ -251,7 +251,8 @@ func (w *bookWriter) faults(s *stored) (faults []string) {
 	for _, user := range w.users {
 		got, there := users[project{user, 0}]
 		if !there || !w.counted[user].fits(got[0]) || got[1] != moved[user] {
-			fault("user %d (there: %v) was counted to %d, want %+v, and by transactions to %d, want %d", user, there, got[0], w.counted[user], got[1], moved[user])
+			fault("user %d (there: %v) was counted to %d, want %+v, and by transactions to %d, want %d",
+				user, there, got[0], w.counted[user], got[1], moved[user])
 		}
 		for id := range int64(settingsMax) {
 			key := project{user, id}

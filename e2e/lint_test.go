@@ -19,7 +19,8 @@ import (
 // pg_stat_statements, and by its logs. All three must say the same.
 func TestLint(t *testing.T) {
 	c := needCluster(t)
-	const tables = "CREATE TABLE lint_orders (id bigserial, user_id bigint NOT NULL, note text, at timestamptz, PRIMARY KEY (user_id, id)); CREATE TABLE lint_plans (code text PRIMARY KEY)"
+	const tables = "CREATE TABLE lint_orders (id bigserial, user_id bigint NOT NULL, note text, at timestamptz, PRIMARY KEY (user_id, id)); " +
+		"CREATE TABLE lint_plans (code text PRIMARY KEY)"
 	connect(t, c.DSN()).must(t, tables)
 	ctl := buildShardctl(t)
 
@@ -129,14 +130,16 @@ func TestLint(t *testing.T) {
 
 	for _, shard := range c.Shards { // a table does as well
 		onShardAsSuper(t, shard, `CREATE TABLE pg_stat_statements AS SELECT oid AS dbid, query, 2 AS calls, 1.5 AS total_exec_time FROM pg_database,
-			(VALUES ('SELECT * FROM lint_orders WHERE user_id = $1'), ('SELECT count(id) AS shardproxy_c1_ FROM lint_orders')) v(query) WHERE datname = current_database();
+			(VALUES ('SELECT * FROM lint_orders WHERE user_id = $1'), ('SELECT count(id) AS shardproxy_c1_ FROM lint_orders')) v(query) `+
+			`WHERE datname = current_database();
 			GRANT SELECT ON pg_stat_statements TO PUBLIC`)
 	}
 	out, status = ctl.run(t, c.Proxies[0].Admin, "lint")
 	for _, shard := range c.Shards {
 		onShardAsSuper(t, shard, "DROP TABLE pg_stat_statements")
 	}
-	if want := fmt.Sprintf("one shard  %d      100.0    100.0   SELECT * FROM lint_orders WHERE user_id = $1\n\n", 2*len(c.Shards)); status != 0 || !strings.Contains(out, want) {
+	if want := fmt.Sprintf("one shard  %d      100.0    100.0   SELECT * FROM lint_orders WHERE user_id = $1\n\n", 2*len(c.Shards)); status != 0 ||
+		!strings.Contains(out, want) {
 		t.Errorf("the shards: status %d\n%s", status, out)
 	}
 }

@@ -288,7 +288,8 @@ func watchBackends(t *testing.T, servers []*pgtest.Server) (stop func() (clients
 	sample := func() error {
 		var now [2]int64
 		for _, conn := range conns {
-			rows, err := conn.Exec(context.WithoutCancel(ctx), "SELECT count(*) FILTER (WHERE usename = 'app'), count(*) FILTER (WHERE usename = 'service') FROM pg_stat_activity").ReadAll()
+			rows, err := conn.Exec(context.WithoutCancel(ctx),
+				"SELECT count(*) FILTER (WHERE usename = 'app'), count(*) FILTER (WHERE usename = 'service') FROM pg_stat_activity").ReadAll()
 			if err != nil {
 				return err
 			}

@@ -23,7 +23,8 @@ import (
 )
 
 // TestMoves splits a shard with shardctl while writers run through two proxies. No statement of theirs fails, and all that they were
-// told is there once, on its owner, and is what they read, also from replicas: after a move that is aborted in its copy, one that is reversed, and one that comes to its end.
+// told is there once, on its owner, and is what they read, also from replicas: after a move that is aborted in its
+// copy, one that is reversed, and one that comes to its end.
 func TestMoves(t *testing.T) {
 	needCluster(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
@@ -39,7 +40,8 @@ func TestMoves(t *testing.T) {
 	})
 	l := startLedger(ctx, t, c)
 
-	if out, errOut, status := ctl.run("split", "s9", "--to", "s2"); status != 1 || out != "" || strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, `there is no shard "s9"`) {
+	if out, errOut, status := ctl.run("split", "s9", "--to", "s2"); status != 1 || out != "" ||
+		strings.Count(errOut, "\n") != 1 || !strings.Contains(errOut, `there is no shard "s9"`) {
 		t.Errorf("a wrong name: status %d, %q, %q", status, out, errOut)
 	}
 	plan, _, status := ctl.run("split", "s1", "--to", "s2", "--plan")
@@ -101,7 +103,8 @@ func abortInCopy(ctx context.Context, t *testing.T, c *harness.Cluster, ctl *con
 	})
 	exec(target, "BEGIN")
 	exec(target, "SET LOCAL session_replication_role = replica")
-	exec(target, fmt.Sprintf("INSERT INTO moved SELECT k, 0 FROM generate_series(1, %d) k WHERE hashint8extended(k, %s) BETWEEN -5764607523034234880 AND -3458764513820540928", ledgerKeys, hashSeed))
+	exec(target, fmt.Sprintf("INSERT INTO moved SELECT k, 0 FROM generate_series(1, %d) k "+
+		"WHERE hashint8extended(k, %s) BETWEEN -5764607523034234880 AND -3458764513820540928", ledgerKeys, hashSeed))
 	exec(source, "COMMIT")
 	waitForMove(t, ctl, "1", "phase", "copying")
 	ctl.ok("moves", "pause", "1")

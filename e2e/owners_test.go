@@ -24,13 +24,20 @@ func ownedMigration(r *rand.Rand) (statements []string) {
 	for _, i := range r.Perm(len(ownedTables)) {
 		statements = append(statements, fmt.Sprintf("CREATE TABLE %s (id serial PRIMARY KEY, %s)", ownedTables[i].name, ownedTables[i].columns))
 	}
-	keys := [][3]string{{"projects", "lead", "app_user"}, {"tasks", "assignee_id", "app_user"}, {"tasks", "project_id", "projects"}, {"remarks", "author_id", "app_user"}, {"remarks", "task_id", "tasks"}}
+	keys := [][3]string{
+		{"projects", "lead", "app_user"},
+		{"tasks", "assignee_id", "app_user"},
+		{"tasks", "project_id", "projects"},
+		{"remarks", "author_id", "app_user"},
+		{"remarks", "task_id", "tasks"},
+	}
 	for _, i := range r.Perm(len(keys)) {
 		actions := []string{"", "ON DELETE CASCADE", "ON DELETE RESTRICT", "DEFERRABLE INITIALLY DEFERRED", "ON DELETE CASCADE DEFERRABLE"}
 		if keys[i][1] == "assignee_id" {
 			actions = append(actions, "ON DELETE SET NULL", "ON DELETE SET NULL")
 		}
-		statements = append(statements, fmt.Sprintf("ALTER TABLE %s ADD FOREIGN KEY (%s) REFERENCES %s %s", keys[i][0], keys[i][1], keys[i][2], actions[r.IntN(len(actions))]))
+		statements = append(statements,
+			fmt.Sprintf("ALTER TABLE %s ADD FOREIGN KEY (%s) REFERENCES %s %s", keys[i][0], keys[i][1], keys[i][2], actions[r.IntN(len(actions))]))
 	}
 	if r.IntN(2) == 0 {
 		return slices.Concat([]string{"BEGIN"}, statements, []string{"COMMIT"})
@@ -38,7 +45,8 @@ func ownedMigration(r *rand.Rand) (statements []string) {
 	return statements
 }
 
-const ownedWork = `SELECT conname, convalidated, condeferrable, pg_get_constraintdef(oid) FROM pg_constraint WHERE connamespace = 'owned'::regnamespace AND contype = 'f' ORDER BY 1
+const ownedWork = `SELECT conname, convalidated, condeferrable, pg_get_constraintdef(oid) FROM pg_constraint ` +
+	`WHERE connamespace = 'owned'::regnamespace AND contype = 'f' ORDER BY 1
 	INSERT INTO app_user (email) SELECT 'u' || g FROM generate_series(1, 9) g
 	INSERT INTO projects (lead, code) SELECT 1 + g % 7, 'p' || g FROM generate_series(1, 12) g
 	INSERT INTO tasks (assignee_id, project_id) SELECT nullif(g % 9, 0), 1 + g % 11 FROM generate_series(1, 30) g
@@ -109,51 +117,87 @@ func TestChoiceGivesWay(t *testing.T) {
 	d := inSchema(t, "revised")
 	d.compareEach(`CREATE TABLE "User" (id int PRIMARY KEY)`, `INSERT INTO "User" SELECT generate_series(1, 8)`)
 	for _, test := range []struct{ table, want, sql string }{
-		{"posts", "sharded revised.posts by id", `CREATE TABLE posts (id int PRIMARY KEY, "authorId" int); ALTER TABLE posts ADD FOREIGN KEY ("authorId") REFERENCES "User" ON DELETE SET NULL`},
+		{
+			"posts", "sharded revised.posts by id",
+			`CREATE TABLE posts (id int PRIMARY KEY, "authorId" int); ALTER TABLE posts ADD FOREIGN KEY ("authorId") REFERENCES "User" ON DELETE SET NULL`,
+		},
 		{"notes", "sharded revised.notes by user_id", "CREATE TABLE notes (owner_id int NOT NULL); ALTER TABLE notes ADD user_id int"},
-		{"kept", "sharded revised.kept by boss", "CREATE TABLE kept (owner_id int NOT NULL); INSERT INTO kept VALUES (1), (2); ALTER TABLE kept RENAME owner_id TO boss; ALTER TABLE kept ADD user_id int"},
-		{"filled", "reference revised.filled", `CREATE TABLE filled (boss int NOT NULL); INSERT INTO filled VALUES (1); ALTER TABLE filled ADD FOREIGN KEY (boss) REFERENCES "User"`},
-		{"hidden", "reference revised.hidden", `CREATE TABLE hidden (boss int NOT NULL); INSERT INTO hidden VALUES (1); ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;` +
-			` ALTER TABLE hidden ADD FOREIGN KEY (boss) REFERENCES "User"; ALTER TABLE hidden DISABLE ROW LEVEL SECURITY`},
-		{"rooms", "reference revised.rooms", "CREATE TABLE rooms (owner_id int NOT NULL, during int4range); ALTER TABLE rooms ADD EXCLUDE USING gist (during WITH &&);" +
-			" INSERT INTO rooms VALUES (1, '[1,3)'); INSERT INTO rooms VALUES (2, '[2,4)'); INSERT INTO rooms VALUES (3, '[2,4)')"},
-		{"logs", "sharded revised.logs by who", `CREATE TABLE logs (n int, who int NOT NULL) PARTITION BY LIST (n); CREATE TABLE logs1 PARTITION OF logs FOR VALUES IN (1);` +
-			` ALTER TABLE logs ADD FOREIGN KEY (who) REFERENCES "User"; CREATE TABLE logs2 (n int, who int NOT NULL); INSERT INTO logs2 SELECT 2, generate_series(1, 8);` +
-			" ALTER TABLE logs ATTACH PARTITION logs2 FOR VALUES IN (2); INSERT INTO logs SELECT 1, generate_series(1, 8); INSERT INTO logs VALUES (1, 9)"},
+		{
+			"kept", "sharded revised.kept by boss", "CREATE TABLE kept (owner_id int NOT NULL); " +
+				"INSERT INTO kept VALUES (1), (2); ALTER TABLE kept RENAME owner_id TO boss; ALTER TABLE kept ADD user_id int",
+		},
+		{
+			"filled", "reference revised.filled",
+			`CREATE TABLE filled (boss int NOT NULL); INSERT INTO filled VALUES (1); ALTER TABLE filled ADD FOREIGN KEY (boss) REFERENCES "User"`,
+		},
+		{
+			"hidden", "reference revised.hidden", `CREATE TABLE hidden (boss int NOT NULL); ` +
+				`INSERT INTO hidden VALUES (1); ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;` +
+				` ALTER TABLE hidden ADD FOREIGN KEY (boss) REFERENCES "User"; ALTER TABLE hidden DISABLE ROW LEVEL SECURITY`,
+		},
+		{
+			"rooms", "reference revised.rooms",
+			"CREATE TABLE rooms (owner_id int NOT NULL, during int4range); ALTER TABLE rooms ADD EXCLUDE USING gist (during WITH &&);" +
+				" INSERT INTO rooms VALUES (1, '[1,3)'); INSERT INTO rooms VALUES (2, '[2,4)'); INSERT INTO rooms VALUES (3, '[2,4)')",
+		},
+		{
+			"logs", "sharded revised.logs by who",
+			`CREATE TABLE logs (n int, who int NOT NULL) PARTITION BY LIST (n); CREATE TABLE logs1 PARTITION OF logs FOR VALUES IN (1);` +
+				` ALTER TABLE logs ADD FOREIGN KEY (who) REFERENCES "User"; CREATE TABLE logs2 (n int, who int NOT NULL); ` +
+				`INSERT INTO logs2 SELECT 2, generate_series(1, 8);` +
+				" ALTER TABLE logs ATTACH PARTITION logs2 FOR VALUES IN (2); INSERT INTO logs SELECT 1, generate_series(1, 8); INSERT INTO logs VALUES (1, 9)",
+		},
 		{"ids", "sharded revised.ids by tenant_id", "CREATE TABLE ids (tenant_id int NOT NULL PRIMARY KEY);" +
 			" ALTER TABLE ids DROP CONSTRAINT ids_pkey, ALTER tenant_id TYPE text, ADD PRIMARY KEY (tenant_id); INSERT INTO ids VALUES ('a'), ('b'), ('c');" +
 			" ALTER TABLE ids ADD n int"},
 		{"ids", "reference revised.ids", "ALTER TABLE ids DROP tenant_id, ADD tenant_id int DEFAULT 1"},
 		{"modified", "sharded revised.modified by id", `BEGIN ISOLATION LEVEL REPEATABLE READ; CREATE TABLE modified (id int PRIMARY KEY, author_id int);` +
 			` ALTER TABLE modified ALTER author_id TYPE bigint, ADD FOREIGN KEY (author_id) REFERENCES "User" ON DELETE SET NULL; SHOW row_security; COMMIT`},
-		{"summed", "reference revised.summed", `CREATE TABLE summed (boss int NOT NULL); CREATE MATERIALIZED VIEW sums AS SELECT sum(boss) FROM summed WITH NO DATA;` +
-			` ALTER TABLE summed ADD FOREIGN KEY (boss) REFERENCES "User"; INSERT INTO summed VALUES (1), (2), (3); REFRESH MATERIALIZED VIEW sums; SELECT * FROM sums`},
-		{"loose", "sharded revised.loose by boss", `CREATE TABLE loose (id int PRIMARY KEY, boss int NOT NULL); CREATE TABLE tight (a int, b int, c int, x int REFERENCES loose);` +
-			` ALTER TABLE loose ADD FOREIGN KEY (boss) REFERENCES "User" NOT VALID; SELECT conname, convalidated FROM pg_constraint WHERE conname ~ '^(loose|tight)_.*fkey'`},
-		{"tight", "reference revised.tight", "INSERT INTO tight (a) VALUES (5); ALTER TABLE tight ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES loose NOT VALID;" +
-			" ALTER TABLE tight DROP CONSTRAINT k, ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES loose"},
+		{
+			"summed", "reference revised.summed",
+			`CREATE TABLE summed (boss int NOT NULL); CREATE MATERIALIZED VIEW sums AS SELECT sum(boss) FROM summed WITH NO DATA;` +
+				` ALTER TABLE summed ADD FOREIGN KEY (boss) REFERENCES "User"; INSERT INTO summed VALUES (1), (2), (3); ` +
+				`REFRESH MATERIALIZED VIEW sums; SELECT * FROM sums`,
+		},
+		{
+			"loose", "sharded revised.loose by boss",
+			`CREATE TABLE loose (id int PRIMARY KEY, boss int NOT NULL); CREATE TABLE tight (a int, b int, c int, x int REFERENCES loose);` +
+				` ALTER TABLE loose ADD FOREIGN KEY (boss) REFERENCES "User" NOT VALID; ` +
+				`SELECT conname, convalidated FROM pg_constraint WHERE conname ~ '^(loose|tight)_.*fkey'`,
+		},
+		{
+			"tight", "reference revised.tight",
+			"INSERT INTO tight (a) VALUES (5); ALTER TABLE tight ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES loose NOT VALID;" +
+				" ALTER TABLE tight DROP CONSTRAINT k, ADD CONSTRAINT k FOREIGN KEY (a) REFERENCES loose",
+		},
 		{"both_", "reference revised.both_", "CREATE TABLE both_ (owner_id int NOT NULL); INSERT INTO both_ VALUES (1), (2), (3);" +
 			" ALTER TABLE both_ DROP owner_id, ADD owner_id text, ADD user_id int NOT NULL DEFAULT 1"},
 		{"users", "sharded revised.users by id", "CREATE TABLE staged (id int PRIMARY KEY); INSERT INTO staged SELECT generate_series(1, 8);" +
 			" ALTER TABLE staged ADD FOREIGN KEY (id) REFERENCES loose NOT VALID; ALTER TABLE staged RENAME TO users"},
-		{"kept", "sharded revised.kept by boss", "CREATE TABLE next (boss int NOT NULL); INSERT INTO next SELECT generate_series(1, 8); BEGIN; DROP TABLE kept; ALTER TABLE next RENAME TO kept; COMMIT"},
+		{
+			"kept", "sharded revised.kept by boss", "CREATE TABLE next (boss int NOT NULL); " +
+				"INSERT INTO next SELECT generate_series(1, 8); BEGIN; DROP TABLE kept; ALTER TABLE next RENAME TO kept; COMMIT",
+		},
 	} {
 		d.compareEach(append(strings.Split(test.sql, ";"), "SELECT * FROM "+test.table)...)
 		wantTable(t, d.proxy, test.table, test.want)
 	}
-	d.compareEach("CREATE TABLE drawn (owner_id int NOT NULL)", "INSERT INTO drawn VALUES (1), (2), (3)", "ALTER TABLE drawn DROP owner_id, ADD owner_id uuid DEFAULT gen_random_uuid()")
+	d.compareEach("CREATE TABLE drawn (owner_id int NOT NULL)", "INSERT INTO drawn VALUES (1), (2), (3)",
+		"ALTER TABLE drawn DROP owner_id, ADD owner_id uuid DEFAULT gen_random_uuid()")
 	const values = "SELECT string_agg(owner_id::text, ',' ORDER BY owner_id) FROM revised.drawn"
 	for _, shard := range cluster.Shards[1:] {
 		if got, want := onShard(t, shard, values)[0][0], onShard(t, cluster.Shards[0], values)[0][0]; got != want {
 			t.Errorf("shard %s has %s in drawn, the first one has %s", shard.Name, got, want)
 		}
 	}
-	const again = `DO $$ BEGIN ALTER TABLE notes ADD CONSTRAINT again FOREIGN KEY (owner_id) REFERENCES posts; EXCEPTION WHEN duplicate_object THEN NULL; END $$`
+	const again = `DO $$ BEGIN ALTER TABLE notes ADD CONSTRAINT again FOREIGN KEY (owner_id) REFERENCES posts; ` +
+		`EXCEPTION WHEN duplicate_object THEN NULL; END $$`
 	d.compareEach(again, again, "INSERT INTO notes VALUES (1, 1)")
 	for _, sql := range []string{
 		"CREATE TABLE ordered (org_id int NOT NULL, user_id int)", "ALTER TABLE ordered SET (shardproxy.key = user_id)", "ALTER TABLE ordered ADD n int",
 		"CREATE TABLE jots (user_id int)", "ALTER TABLE jots SET (shardproxy.reference)", "DROP TABLE jots", "CREATE TABLE jots (user_id int)",
-		"CREATE TABLE shared (boss int NOT NULL)", "ALTER TABLE shared SET (shardproxy.reference)", `ALTER TABLE shared ADD FOREIGN KEY (boss) REFERENCES "User"`,
+		"CREATE TABLE shared (boss int NOT NULL)", "ALTER TABLE shared SET (shardproxy.reference)",
+		`ALTER TABLE shared ADD FOREIGN KEY (boss) REFERENCES "User"`,
 	} {
 		d.proxy.must(t, sql)
 	}

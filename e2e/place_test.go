@@ -16,8 +16,10 @@ func TestPlaces(t *testing.T) {
 	owner := connect(t, c.Proxies[0].DSN)
 	for _, sql := range []string{
 		"CREATE TABLE users (id int PRIMARY KEY)", "INSERT INTO users SELECT generate_series(1, 5)",
-		"CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL REFERENCES users ON DELETE CASCADE)", "INSERT INTO projects SELECT i, 1 + i % 5 FROM generate_series(1, 10) i",
-		"CREATE TABLE plans (id int PRIMARY KEY, owner int, code text UNIQUE, n int)", "INSERT INTO plans SELECT i, i % 7, 'c' || i, 0 FROM generate_series(1, 100) i",
+		"CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL REFERENCES users ON DELETE CASCADE)",
+		"INSERT INTO projects SELECT i, 1 + i % 5 FROM generate_series(1, 10) i",
+		"CREATE TABLE plans (id int PRIMARY KEY, owner int, code text UNIQUE, n int)",
+		"INSERT INTO plans SELECT i, i % 7, 'c' || i, 0 FROM generate_series(1, 100) i",
 		"CREATE TABLE tracks (id int PRIMARY KEY, project int NOT NULL REFERENCES projects ON DELETE CASCADE, owner int, n int)",
 		"INSERT INTO tracks SELECT i, 1 + i % 10, i % 7, 0 FROM generate_series(1, 100) i",
 	} {

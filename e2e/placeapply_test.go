@@ -19,7 +19,12 @@ func (v *varied) testOnline(t *testing.T, ctl shardctl) {
 		writes     []string
 	}{
 		{"secrets", "id", []string{"UPDATE secrets SET n = n + 1 WHERE id < 30", "INSERT INTO secrets VALUES (7001, 1, 1, 'new')"}},
-		{"events", "id", []string{"UPDATE events SET team = 5 WHERE id BETWEEN 41 AND 60", "UPDATE events SET day = 19 - day WHERE id BETWEEN 61 AND 70", "DELETE FROM events_late WHERE id = 30", "INSERT INTO events_first VALUES (7001, 1, 1, 1)"}},
+		{
+			"events", "id", []string{
+				"UPDATE events SET team = 5 WHERE id BETWEEN 41 AND 60", "UPDATE events SET day = 19 - day WHERE id BETWEEN 61 AND 70",
+				"DELETE FROM events_late WHERE id = 30", "INSERT INTO events_first VALUES (7001, 1, 1, 1)",
+			},
+		},
 		{"projects", "team", []string{"UPDATE projects SET team = 12 - team WHERE id < 30"}},
 	} {
 		if testing.Short() && test.table == "projects" {
@@ -123,7 +128,8 @@ func (v *varied) testApply(t *testing.T, ctl shardctl) {
 
 	v.proxy.must(t, "CREATE TABLE later (user_id int, shop int)")
 	out := run(1, "apply", file("some.toml", "explicit = ['audit.id']\nchildren = ['later.shop']"))
-	if now := run(0, "export"); !strings.Contains(out, "0A000") || !strings.Contains(now, "'public.later.shop'") || !strings.Contains(now, "'public.audit.id'") {
+	if now := run(0, "export"); !strings.Contains(out, "0A000") || !strings.Contains(now, "'public.later.shop'") ||
+		!strings.Contains(now, "'public.audit.id'") {
 		t.Errorf("want the rule for the new table, and the one possible step:\n%s%s", out, now)
 	}
 }

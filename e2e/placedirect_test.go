@@ -26,18 +26,21 @@ var variedSchema = []string{
 	"CREATE TABLE stars (user_id int, project bigint, PRIMARY KEY (user_id, project))", "INSERT INTO stars SELECT i % 20, i - 3 FROM generate_series(1, 50) i",
 	"ALTER TABLE stars ADD FOREIGN KEY (project) REFERENCES projects ON DELETE CASCADE NOT VALID",
 
-	`CREATE TABLE events (id bigserial, day int, user_id int NOT NULL, team int NOT NULL, project bigint REFERENCES projects ON DELETE CASCADE, n int CHECK (n >= 0),
+	`CREATE TABLE events (id bigserial, day int, user_id int NOT NULL, team int NOT NULL, project bigint REFERENCES projects ` +
+		`ON DELETE CASCADE, n int CHECK (n >= 0),
 		PRIMARY KEY (id, day)) PARTITION BY RANGE (day)`,
 	"CREATE TABLE events_early PARTITION OF events FOR VALUES FROM (0) TO (10) PARTITION BY LIST (day)",
 	"CREATE TABLE events_first PARTITION OF events_early FOR VALUES IN (0, 1)", "CREATE TABLE events_rest PARTITION OF events_early DEFAULT",
-	"CREATE TABLE events_late (n int CONSTRAINT events_n_check CHECK (n >= 0), project bigint, team int NOT NULL, user_id int NOT NULL, day int NOT NULL, id bigint NOT NULL)",
+	"CREATE TABLE events_late (n int CONSTRAINT events_n_check CHECK (n >= 0), project bigint, team int NOT NULL, " +
+		"user_id int NOT NULL, day int NOT NULL, id bigint NOT NULL)",
 	"ALTER TABLE events ATTACH PARTITION events_late FOR VALUES FROM (10) TO (MAXVALUE)",
 	"CREATE INDEX events_team ON events (team)", "CREATE UNIQUE INDEX events_late_n ON events_late (n)", "GRANT SELECT ON events_late TO pg_monitor",
 	"INSERT INTO events (day, user_id, team, project, n) SELECT i % 20, i % 17, i % 11, 1 + i % 90, i FROM generate_series(1, 200) i",
 	"CREATE TABLE remarks (id int PRIMARY KEY, user_id int, event bigint, day int, FOREIGN KEY (event, day) REFERENCES events ON DELETE CASCADE)",
 	"INSERT INTO remarks SELECT id, id % 7, id, day FROM events WHERE id <= 40",
 
-	"CREATE TABLE secrets (id int PRIMARY KEY, gone int, user_id int NOT NULL, team int NOT NULL, code text UNIQUE, plan int REFERENCES plans, n int)", "ALTER TABLE secrets DROP gone",
+	"CREATE TABLE secrets (id int PRIMARY KEY, gone int, user_id int NOT NULL, team int NOT NULL, code text UNIQUE, plan int REFERENCES plans, n int)",
+	"ALTER TABLE secrets DROP gone",
 	"INSERT INTO secrets SELECT i, i % 20, i % 9, 's' || i, i % 3, 0 FROM generate_series(1, 2100) i",
 	"CREATE POLICY most ON secrets USING (id % 2 = 0 OR current_setting('my.everything', true) = 'on')",
 	"CREATE POLICY few ON secrets AS RESTRICTIVE USING (id % 3 = 0 OR current_setting('my.everything', true) = 'on')",
@@ -79,7 +82,8 @@ func (v *varied) both(t *testing.T, statements ...string) {
 func (v *varied) compare(t *testing.T, after string) {
 	t.Helper()
 	for _, table := range variedTables {
-		sql := `SELECT count(*) || ' rows, ' || md5(coalesce(string_agg(r, '' ORDER BY r COLLATE "C"), '')) FROM (SELECT ROW(t.*)::text AS r FROM ` + table + " t) q"
+		sql := `SELECT count(*) || ' rows, ' || md5(coalesce(string_agg(r, '' ORDER BY r COLLATE "C"), '')) ` +
+			`FROM (SELECT ROW(t.*)::text AS r FROM ` + table + " t) q"
 		if want, got := firstColumn(v.plain.must(t, sql)), firstColumn(v.proxy.must(t, sql)); got != want {
 			t.Fatalf("after %s, %s has %s, want %s", after, table, got, want)
 		}
@@ -90,7 +94,8 @@ func (v *varied) compare(t *testing.T, after string) {
 func (v *varied) use(t *testing.T, n int, after string) {
 	t.Helper()
 	v.both(t, fmt.Sprintf("DELETE FROM projects WHERE code = 'c%d'", 51+n), fmt.Sprintf("DELETE FROM events WHERE id = %d", 1+n),
-		fmt.Sprintf("INSERT INTO events VALUES (%d, %d, 1, %[2]d, 3, %[1]d)", 1000+n, n), fmt.Sprintf("INSERT INTO secrets VALUES (%d, 1, %d, NULL, 1, 0)", 5000+n, n),
+		fmt.Sprintf("INSERT INTO events VALUES (%d, %d, 1, %[2]d, 3, %[1]d)", 1000+n, n),
+		fmt.Sprintf("INSERT INTO secrets VALUES (%d, 1, %d, NULL, 1, 0)", 5000+n, n),
 		fmt.Sprintf("INSERT INTO tracks VALUES (%d, %d, 1)", 1000+n, 1+n))
 	for sql, code := range map[string]string{
 		"INSERT INTO projects VALUES (999, 3, 4, 'c50')":       "23505",
@@ -116,7 +121,8 @@ func (v *varied) inserted(t *testing.T, tables []string) (counts []int) {
 	for _, table := range tables {
 		sum := 0
 		for _, shard := range v.Shards {
-			n, _ := strconv.Atoi(firstColumn(v.proxy.mustf(t, "/* shardproxy: shard=%s */ SELECT sum(n_tup_ins) FROM pg_catalog.pg_stat_xact_user_tables WHERE schemaname = 'public' AND relname LIKE '%s%%'", shard.Name, table)))
+			n, _ := strconv.Atoi(firstColumn(v.proxy.mustf(t, "/* shardproxy: shard=%s */ SELECT sum(n_tup_ins) "+
+				"FROM pg_catalog.pg_stat_xact_user_tables WHERE schemaname = 'public' AND relname LIKE '%s%%'", shard.Name, table)))
 			sum += n
 		}
 		counts = append(counts, sum)
@@ -187,7 +193,8 @@ func (v *varied) testDirectly(t *testing.T) {
 		v.proxy.must(t, "ALTER TABLE stars ALTER project SET NOT NULL")
 		for _, from := range []string{"key = user_id", "reference"} {
 			v.proxy.mustf(t, "ALTER TABLE stars SET (shardproxy.%s)", from)
-			if line, _ := v.proxy.simple(&entry{sql: "ALTER TABLE stars SET (shardproxy.parent = project)"}).failed(); !strings.HasPrefix(line, "error ERROR 23503") {
+			if line, _ := v.proxy.simple(&entry{sql: "ALTER TABLE stars SET (shardproxy.parent = project)"}).failed(); !strings.HasPrefix(line,
+				"error ERROR 23503") {
 				t.Errorf("from %s: %q, want 23503", from, line)
 			}
 		}
@@ -195,10 +202,12 @@ func (v *varied) testDirectly(t *testing.T) {
 	})
 
 	t.Run("empty tables", func(t *testing.T) {
-		v.both(t, "TRUNCATE plays", "CREATE TABLE drafts (id serial PRIMARY KEY, user_id int REFERENCES users, project bigint NOT NULL REFERENCES projects ON DELETE CASCADE)",
+		v.both(t, "TRUNCATE plays",
+			"CREATE TABLE drafts (id serial PRIMARY KEY, user_id int REFERENCES users, project bigint NOT NULL REFERENCES projects ON DELETE CASCADE)",
 			"CREATE TABLE edits (user_id int, draft int REFERENCES drafts)")
 		for _, to := range []string{"parent = project", "key = id", "reference", "key = project", "key = user_id"} {
-			if tr := v.proxy.mustf(t, "ALTER TABLE drafts SET (shardproxy.%s)", to); slices.ContainsFunc(tr.lines, func(line string) bool { return strings.Contains(line, "each shard") }) {
+			if tr := v.proxy.mustf(t, "ALTER TABLE drafts SET (shardproxy.%s)", to); slices.ContainsFunc(tr.lines,
+				func(line string) bool { return strings.Contains(line, "each shard") }) {
 				t.Errorf("to %s reports progress: %v", to, tr)
 			}
 			v.both(t, "INSERT INTO drafts SELECT i, i, i FROM generate_series(1, 9) i", "INSERT INTO edits SELECT 10 - i, i FROM generate_series(1, 9) i")

@@ -40,7 +40,8 @@ var placedSchema = []string{
 	"CREATE POLICY loud ON tracks TO pg_monitor USING (n > 5)",
 }
 
-// TestPlacesOnline runs shardctl table place while clients of two proxies write. No client may get an error, no write may be lost, and the schema must look as before.
+// TestPlacesOnline runs shardctl table place while clients of two proxies write. No client may get an error, no write
+// may be lost, and the schema must look as before.
 func TestPlacesOnline(t *testing.T) {
 	needCluster(t)
 	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: shardCount, Args: []string{"--proxies", "2"}})
@@ -100,7 +101,8 @@ func TestPlacesOnline(t *testing.T) {
 		}
 	})
 
-	// The command deletes a row from the new table when a client has deleted it from the old one. If the row is changing its shard just then, that finds nothing.
+	// The command deletes a row from the new table when a client has deleted it from the old one. If the row is
+	// changing its shard just then, that finds nothing.
 	t.Run("a copy that follows its parent counts as changed", func(t *testing.T) {
 		owner.must(t, "CREATE TABLE stems (id int PRIMARY KEY, user_id int NOT NULL, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
 		owner.must(t, "INSERT INTO stems VALUES (1, 1, 15)")
@@ -170,7 +172,8 @@ func writeTracks(ctx context.Context, dsn string, writer int, over *atomic.Bool)
 		case kind == 0 || len(ids) < 10:
 			var id int64
 			code := fmt.Sprintf("w%d.%d", writer, step)
-			if err := conn.QueryRow(ctx, "INSERT INTO tracks (project, owner, code) VALUES ($1, $2, $3) RETURNING id", project(), random.IntN(10), code).Scan(&id); err != nil {
+			if err := conn.QueryRow(ctx, "INSERT INTO tracks (project, owner, code) VALUES ($1, $2, $3) RETURNING id",
+				project(), random.IntN(10), code).Scan(&id); err != nil {
 				return fmt.Errorf("insert: %w", err)
 			}
 			want[id], sql = track{Code: code}, fmt.Sprintf("INSERT INTO likes VALUES (%d, %d)", random.IntN(10), id)
@@ -183,7 +186,8 @@ func writeTracks(ctx context.Context, dsn string, writer int, over *atomic.Bool)
 			x, y := want[a], want[b]
 			x.Code, y.Code = y.Code, x.Code
 			want[a], want[b] = x, y
-			sql = fmt.Sprintf("BEGIN; UPDATE tracks SET code = NULL WHERE id = %[1]d; UPDATE tracks SET code = '%[4]s' WHERE id = %[3]d; UPDATE tracks SET code = '%[2]s' WHERE id = %[1]d; COMMIT",
+			sql = fmt.Sprintf("BEGIN; UPDATE tracks SET code = NULL WHERE id = %[1]d; "+
+				"UPDATE tracks SET code = '%[4]s' WHERE id = %[3]d; UPDATE tracks SET code = '%[2]s' WHERE id = %[1]d; COMMIT",
 				a, x.Code, b, y.Code)
 		case kind == 3: // the rows change their shard at the old place and at the new one
 			sql = fmt.Sprintf("UPDATE projects SET user_id = %d, team = %d WHERE id = %d", random.IntN(10), random.IntN(7), project())
@@ -198,7 +202,8 @@ func writeTracks(ctx context.Context, dsn string, writer int, over *atomic.Bool)
 			x := want[id]
 			x.N, x.Plays = x.N+1, x.Plays+1
 			want[id] = x
-			sql = fmt.Sprintf("BEGIN; UPDATE projects SET n = n + 1 WHERE id = %d; UPDATE tracks SET n = n + 1, owner = %d WHERE id = %d; INSERT INTO plays VALUES (%[3]d, date '2020-01-01' + %d); COMMIT",
+			sql = fmt.Sprintf("BEGIN; UPDATE projects SET n = n + 1 WHERE id = %d; "+
+				"UPDATE tracks SET n = n + 1, owner = %d WHERE id = %d; INSERT INTO plays VALUES (%[3]d, date '2020-01-01' + %d); COMMIT",
 				project(), random.IntN(10), id, step)
 		}
 		for statement := range strings.SplitSeq(sql, ";") {
@@ -207,7 +212,8 @@ func writeTracks(ctx context.Context, dsn string, writer int, over *atomic.Bool)
 			}
 		}
 	}
-	rows, _ := conn.Query(ctx, "SELECT id, n, code, (SELECT count(*) FROM plays WHERE track = tracks.id) FROM tracks WHERE code LIKE $1", fmt.Sprintf("w%d.%%", writer))
+	rows, _ := conn.Query(ctx, "SELECT id, n, code, (SELECT count(*) FROM plays WHERE track = tracks.id) FROM tracks WHERE code LIKE $1",
+		fmt.Sprintf("w%d.%%", writer))
 	got, id, x := make(map[int64]track), int64(0), track{}
 	if _, err := pgx.ForEachRow(rows, []any{&id, &x.N, &x.Code, &x.Plays}, func() error { got[id] = x; return nil }); err != nil {
 		return err

@@ -23,7 +23,8 @@ func TestPsqlAndPgDump(t *testing.T) {
 	setup := []string{
 		"DROP TABLE IF EXISTS client_t, client_r CASCADE",
 		"CREATE TABLE client_r (id int PRIMARY KEY, label varchar(20) NOT NULL DEFAULT 'none')",
-		"CREATE TABLE client_t (user_id bigint NOT NULL, id int, ref int REFERENCES client_r, price numeric(8,2) CHECK (price > 0), tags text[], PRIMARY KEY (user_id, id))",
+		"CREATE TABLE client_t (user_id bigint NOT NULL, id int, ref int REFERENCES client_r, " +
+			"price numeric(8,2) CHECK (price > 0), tags text[], PRIMARY KEY (user_id, id))",
 		"CREATE INDEX client_t_lower ON client_t (lower(tags[1])) WHERE price > 5",
 		"CREATE VIEW client_v AS SELECT user_id, price FROM client_t",
 		"COMMENT ON TABLE client_t IS 'a comment'",

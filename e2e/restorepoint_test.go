@@ -151,7 +151,8 @@ const everywhereEach = 5 // each transaction with a multiple of this number also
 
 func pointTransaction(tx int64) string {
 	random := rand.New(rand.NewPCG(uint64(tx), 0))
-	sql := fmt.Sprintf("BEGIN; INSERT INTO halves VALUES (%d, %d, 'a%[2]d'); INSERT INTO halves VALUES (%d, %[2]d, 'b%[2]d');", random.IntN(1000), tx, random.IntN(1000))
+	sql := fmt.Sprintf("BEGIN; INSERT INTO halves VALUES (%d, %d, 'a%[2]d'); INSERT INTO halves VALUES (%d, %[2]d, 'b%[2]d');",
+		random.IntN(1000), tx, random.IntN(1000))
 	if tx%everywhereEach == 0 {
 		sql += fmt.Sprintf(" INSERT INTO everywhere VALUES (%d);", tx)
 	}

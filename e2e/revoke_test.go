@@ -10,7 +10,8 @@ var chosenTables = []string{
 	"CREATE TABLE users (id int PRIMARY KEY)",
 	"CREATE TABLE rights (id int PRIMARY KEY, code text)",
 	"CREATE TABLE pages (id int PRIMARY KEY, owner_id int REFERENCES users, title text)",
-	"CREATE TABLE grants (id serial PRIMARY KEY, page_id int NOT NULL REFERENCES pages DEFERRABLE INITIALLY DEFERRED, code text, right_id int, edits int DEFAULT 0)",
+	"CREATE TABLE grants (id serial PRIMARY KEY, page_id int NOT NULL REFERENCES pages DEFERRABLE INITIALLY DEFERRED, " +
+		"code text, right_id int, edits int DEFAULT 0)",
 	"CREATE TABLE remarks (id int PRIMARY KEY, grant_id int NOT NULL REFERENCES grants ON DELETE CASCADE, right_id int)",
 	"CREATE FUNCTION edited() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.edits := OLD.edits + 1; RETURN NEW; END'",
 	"CREATE TRIGGER edited BEFORE UPDATE ON grants FOR EACH ROW EXECUTE FUNCTION edited()",

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// rightsCase is a script whose statements run as the role that the last line "AS role" names. A statement behind "REFUSED" must get 0A000, and work on PostgreSQL.
+// rightsCase is a script whose statements run as the role that the last line "AS role" names. A statement behind
+// "REFUSED" must get 0A000, and work on PostgreSQL.
 type rightsCase struct{ name, script string }
 
 var rightsCases = []rightsCase{
@@ -126,7 +127,8 @@ var rightsCases = []rightsCase{
 const definerSchema = `CREATE TABLE likes (user_id int, target int, author text DEFAULT current_user)
 	CREATE TABLE feed (id serial, user_id int CHECK (user_id > 0), written_by text)
 	CREATE TABLE echoes (user_id int, written_by text DEFAULT current_user)
-	CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ DECLARE me text := current_user; BEGIN INSERT INTO feed (user_id, written_by) VALUES (new.target, me); RETURN NULL; END $$
+	CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ DECLARE me text := current_user; ` +
+	`BEGIN INSERT INTO feed (user_id, written_by) VALUES (new.target, me); RETURN NULL; END $$
 	CREATE FUNCTION echo() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO echoes VALUES (new.user_id + 1); RETURN NULL; END $$
 	CREATE TRIGGER tell AFTER INSERT ON likes FOR EACH ROW EXECUTE FUNCTION tell()
 	CREATE TRIGGER echo AFTER INSERT ON feed FOR EACH ROW EXECUTE FUNCTION echo()

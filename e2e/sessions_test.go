@@ -184,7 +184,8 @@ func TestAClientThatGoesLeavesNothing(t *testing.T) {
 
 	waitFor(t, "the advisory lock is released", func() bool { return onShards(t, c, advisoryLocks) == 0 })
 	waitFor(t, "no backend is left in a transaction", func() bool {
-		return onShards(t, c, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'app' AND state <> 'idle' AND pid <> pg_backend_pid() AND query LIKE '%gone%'") == 0
+		return onShards(t, c,
+			"SELECT count(*) FROM pg_stat_activity WHERE usename = 'app' AND state <> 'idle' AND pid <> pg_backend_pid() AND query LIKE '%gone%'") == 0
 	})
 	s.must(t, "LOCK TABLE gone IN ACCESS EXCLUSIVE MODE; SELECT 1")
 	if got, err := s.rowsOf("SELECT user_id FROM gone"); err != nil || got != "" {

@@ -170,7 +170,8 @@ func bringIn(t *testing.T, s *session, table string, values []string) {
 // binaryRows lets a plain PostgreSQL write rows from the given number on in COPY's binary format.
 func binaryRows(t *testing.T, table string, values []string, from int) []byte {
 	t.Helper()
-	typ := onShard(t, cluster.Shards[0], fmt.Sprintf("SELECT format_type(atttypid, NULL) FROM pg_attribute WHERE attrelid = '%s'::regclass AND attname = 'user_id'", table))[0][0]
+	typ := onShard(t, cluster.Shards[0],
+		fmt.Sprintf("SELECT format_type(atttypid, NULL) FROM pg_attribute WHERE attrelid = '%s'::regclass AND attname = 'user_id'", table))[0][0]
 	sql := ""
 	for i := from; i < len(values); i++ {
 		sql += fmt.Sprintf(", (%d, '%s'::%s)", i, values[i], typ)

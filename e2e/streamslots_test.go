@@ -81,11 +81,13 @@ func TestSlotsFollowShards(t *testing.T) {
 	changeWhileSlotsWait(ctx, t, c, spare, func() { says(0, "it has replication slot late_s3", add...) })
 	wantSlots("[[each_s3] [late_s3] [one_s3]]")
 	stream, err := slots.Load(ctx, first, "one")
-	if at := onShard(t, spare, "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = 'one_s3'")[0][0]; err != nil || stream.Starts["s3"].LSN.String() != at {
+	if at := onShard(t, spare, "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = 'one_s3'")[0][0]; err != nil ||
+		stream.Starts["s3"].LSN.String() != at {
 		t.Errorf("the stream starts at %v, %v, want %s on s3", stream.Starts, err, at)
 	}
 	through.must(t, "INSERT INTO loose VALUES (4)")
-	const inserts = "SELECT count(*) FROM pg_logical_slot_peek_binary_changes('each_s3', NULL, NULL, 'proto_version', '1', 'publication_names', 'late,people') WHERE get_byte(data, 0) = ascii('I')"
+	const inserts = "SELECT count(*) FROM pg_logical_slot_peek_binary_changes('each_s3', NULL, NULL, " +
+		"'proto_version', '1', 'publication_names', 'late,people') WHERE get_byte(data, 0) = ascii('I')"
 	if got := onShard(t, spare, inserts)[0][0]; got != "1" {
 		t.Errorf("the new shard streams %s rows, want only that from after its addition", got)
 	}

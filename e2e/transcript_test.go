@@ -70,7 +70,8 @@ func (tr *transcript) add(msg pgproto3.BackendMessage) {
 		}
 		tr.flush()
 		tr.line("error %s %s %q detail=%q hint=%q on=%q position=%d", m.Severity, m.Code, m.Message, m.Detail, m.Hint,
-			strings.Join([]string{temporarySchema.ReplaceAllString(m.SchemaName, "pg_temp_N"), m.TableName, m.ColumnName, m.DataTypeName, m.ConstraintName}, "."), m.Position)
+			strings.Join([]string{temporarySchema.ReplaceAllString(m.SchemaName, "pg_temp_N"), m.TableName, m.ColumnName, m.DataTypeName, m.ConstraintName},
+				"."), m.Position)
 	case *pgproto3.NoticeResponse:
 		if !ownNotice.MatchString(m.Message) {
 			tr.line("notice %s %s %q", m.Severity, m.Code, m.Message)

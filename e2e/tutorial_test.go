@@ -46,7 +46,8 @@ func TestTutorial(t *testing.T) {
 	}
 }
 
-// wantTranscript runs each statement behind a prompt, and returns their number. The lines below a statement are its answer; a last line "…" stands for the rest.
+// wantTranscript runs each statement behind a prompt, and returns their number. The lines below a statement are its
+// answer; a last line "…" stands for the rest.
 func wantTranscript(t *testing.T, dsn, transcript string) int {
 	t.Helper()
 	oneLine := func(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -73,7 +73,8 @@ func shopWrite(writer int, n int64, random *rand.Rand) string {
 	from, to := 1+2*users[0]+writer%2, 1+2*users[1]+writer%2
 	switch writer {
 	case 0:
-		return fmt.Sprintf("UPDATE shop.wallets SET balance = balance + CASE user_id WHEN %[1]d THEN -%[3]d ELSE %[3]d END WHERE user_id IN (%[1]d, %[2]d)", from, to, n)
+		return fmt.Sprintf("UPDATE shop.wallets SET balance = balance + CASE user_id WHEN %[1]d THEN -%[3]d ELSE %[3]d END WHERE user_id IN (%[1]d, %[2]d)",
+			from, to, n)
 	case 1:
 		return fmt.Sprintf(`BEGIN;
 			UPDATE shop.wallets SET balance = balance - %[3]d WHERE user_id = %[1]d; INSERT INTO shop.orders VALUES (%[3]d, %[1]d);
@@ -162,7 +163,8 @@ func TestLongReadsUnderWrites(t *testing.T) {
 		later.must(t, "COMMIT")
 	}
 	s.stop()
-	t.Logf("under %d transfers, replicas were asked %d times, and primaries stood in %d times", s.commits[0].Load()+s.commits[1].Load(), counted("replica"), counted("failed"))
+	t.Logf("under %d transfers, replicas were asked %d times, and primaries stood in %d times",
+		s.commits[0].Load()+s.commits[1].Load(), counted("replica"), counted("failed"))
 	waitFor(t, "replicas answer on all shards", func() bool {
 		asked, failed := counted("replica"), counted("failed")
 		read()

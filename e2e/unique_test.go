@@ -90,7 +90,9 @@ func (r uniqueWrites) script(transactions int) (script []string) {
 // its entries in the global indexes, and each entry its row.
 func TestRandomUniqueValues(t *testing.T) {
 	seed := pgtest.Seed(t)
-	script := []string{"DROP TABLE IF EXISTS uniq", "CREATE TABLE uniq (user_id int PRIMARY KEY, email text UNIQUE, a int, b int, CONSTRAINT uniq_ab UNIQUE (a, b))"}
+	script := []string{
+		"DROP TABLE IF EXISTS uniq", "CREATE TABLE uniq (user_id int PRIMARY KEY, email text UNIQUE, a int, b int, CONSTRAINT uniq_ab UNIQUE (a, b))",
+	}
 	script = append(script, uniqueWrites{rand.New(rand.NewPCG(seed, 0))}.script(250)...)
 	plain, proxy := connect(t, plainDSN), connect(t, proxyDSN)
 	for i, sql := range script {

@@ -48,7 +48,8 @@ var tableKinds = []tableKind{
 	},
 	{
 		name: "global index", key: "user_id", arbiter: "tag", ddl: "CREATE TABLE target (user_id int NOT NULL DEFAULT 7, COLUMNS, UNIQUE (tag))",
-		read: "SELECT user_id, tag FROM target WHERE tag = 't2'; SELECT user_id, tag FROM target WHERE tag = 't3'; SELECT user_id, tag FROM target WHERE tag = 't21'",
+		read: "SELECT user_id, tag FROM target WHERE tag = 't2'; SELECT user_id, tag FROM target WHERE tag = 't3'; " +
+			"SELECT user_id, tag FROM target WHERE tag = 't21'",
 	},
 	{
 		name: "foreign keys", key: "user_id", arbiter: "user_id, n",
@@ -59,7 +60,10 @@ var tableKinds = []tableKind{
 		after:  "INSERT INTO likes VALUES (801, 't2'), (802, 't3'), (803, 't4')",
 		read:   "SELECT * FROM likes",
 	},
-	{name: "temporary", key: "user_id", arbiter: "user_id, n", ddl: "CREATE TEMPORARY TABLE target (user_id int NOT NULL DEFAULT 7, COLUMNS, PRIMARY KEY (user_id, n))"},
+	{
+		name: "temporary", key: "user_id", arbiter: "user_id, n",
+		ddl: "CREATE TEMPORARY TABLE target (user_id int NOT NULL DEFAULT 7, COLUMNS, PRIMARY KEY (user_id, n))",
+	},
 	{
 		name: "no id entries", key: "user_id", arbiter: "n", ddl: "CREATE TABLE target (user_id int NOT NULL DEFAULT 7, COLUMNS, PRIMARY KEY (n))",
 		proxy: "ALTER TABLE target SET (shardproxy.id_entries = off)",
@@ -71,7 +75,8 @@ var tableKinds = []tableKind{
 // viewOver makes target a view. Its table has the columns in another order, and the names v and n for other ones.
 func viewOver(key string) string {
 	return strings.ReplaceAll(`CREATE SEQUENCE target_n_seq;
-		CREATE TABLE stored (label text UNIQUE, v int PRIMARY KEY DEFAULT nextval('target_n_seq'), token uuid, n int NOT NULL DEFAULT 0, OWNER int NOT NULL DEFAULT 7);
+		CREATE TABLE stored (label text UNIQUE, v int PRIMARY KEY DEFAULT nextval('target_n_seq'), token uuid, `+
+		`n int NOT NULL DEFAULT 0, OWNER int NOT NULL DEFAULT 7);
 		CREATE VIEW target (k, n, v, tag, token) AS SELECT OWNER, v, n, label, token FROM stored WHERE n >= 0 WITH CHECK OPTION`, "OWNER", key)
 }
 
@@ -153,7 +158,8 @@ var writeContexts = []writeContext{
 	{name: "with-insert", sql: "WITH w AS (RETURNED) INSERT INTO log SELECT place + 200, n, v FROM w", run: (*session).extended},
 	{
 		name: "trigger", argument: "NEW.cFORM", sql: "UPDATE fire SET cFORM = $1 WHERE user_id = 1",
-		define: "CREATE FUNCTION each_FORM" + triggerFunction + "CREATE TRIGGER each_FORM AFTER UPDATE OF cFORM ON fire FOR EACH ROW EXECUTE FUNCTION each_FORM()",
+		define: "CREATE FUNCTION each_FORM" + triggerFunction + "CREATE TRIGGER each_FORM AFTER UPDATE OF cFORM " +
+			"ON fire FOR EACH ROW EXECUTE FUNCTION each_FORM()",
 	},
 	{
 		name: "statement-trigger", argument: writeArgument, sql: "UPDATE fire SET dFORM = $1", run: (*session).extended,
@@ -161,7 +167,8 @@ var writeContexts = []writeContext{
 	},
 	{
 		name: "function", argument: "arg", sql: "SELECT write_FORM($1)",
-		define: "CREATE FUNCTION write_FORM(arg int) RETURNS int LANGUAGE plpgsql AS $$ DECLARE done int; BEGIN WRITE; GET DIAGNOSTICS done = ROW_COUNT; RETURN done; END $$",
+		define: "CREATE FUNCTION write_FORM(arg int) RETURNS int LANGUAGE plpgsql AS $$ DECLARE done int; " +
+			"BEGIN WRITE; GET DIAGNOSTICS done = ROW_COUNT; RETURN done; END $$",
 	},
 	{name: "do", sql: "DO $$ BEGIN WRITE; END $$"},
 	{name: "execute", prepare: "PREPARE w (int) AS WRITE", sql: "EXECUTE w ($1)", cleanup: "DEALLOCATE ALL"},

@@ -25,13 +25,19 @@ var anomalies = []struct {
 	{"read skew", 1, `1 A? => D:0; 2 A=1; 2 B=1; 2 COMMIT; 1 B? => D:1; 1 COMMIT`},
 	{"read skew by a condition", 1, `1 A? => D:0; 2 A=1; 2 B=1; 2 COMMIT; 1 SELECT max(n) FROM accounts => D:1; 1 COMMIT`},
 	{"read skew by a write", 1, `1 A? => D:0; 2 A=1; 2 B=1; 2 COMMIT; 1 DELETE FROM accounts WHERE n = 1 AND user_id = B => DELETE 1; 1 COMMIT`},
-	{"read skew with a reference table", 1, `1 A? => D:0; 2 INSERT INTO r VALUES (1, ''); 2 COMMIT; 1 SELECT count(*) FROM r, accounts WHERE user_id = B => D:1; 1 COMMIT`},
+	{
+		"read skew with a reference table", 1,
+		`1 A? => D:0; 2 INSERT INTO r VALUES (1, ''); 2 COMMIT; 1 SELECT count(*) FROM r, accounts WHERE user_id = B => D:1; 1 COMMIT`,
+	},
 	{"a moved row is seen twice", 1, `1 A? => D:0; 2 UPDATE accounts SET user_id = E WHERE user_id = A; 2 COMMIT; 1 E? => D:0; 1 COMMIT`},
 	{"write skew", 2, `1 A?; 1 B?; 2 A?; 2 B?; 1 A=1; 2 B=1; 1 COMMIT; 2 COMMIT`},
 	{"write skew on blind writes", 2, `1 A? => D:0; 2 B? => D:0; 1 B=1; 2 A=1; 1 COMMIT; 2 COMMIT`},
 	{"double booking", 2, `1 SUM => D:0; 2 SUM => D:0; 1 INSERT INTO accounts VALUES (D, 7); 2 INSERT INTO accounts VALUES (E, 7); 1 COMMIT; 2 COMMIT`},
 	{"cycle of three", 2, `1 A?; 2 B?; 3 C?; 1 B=1; 2 C=1; 3 A=1; 1 COMMIT; 2 COMMIT; 3 COMMIT`},
-	{"write skew with a reference table", 2, `1 SELECT count(*) FROM r, accounts WHERE user_id = B; 2 A?; 1 A=1; 2 INSERT INTO r VALUES (1, ''); 1 COMMIT; 2 COMMIT`},
+	{
+		"write skew with a reference table", 2,
+		`1 SELECT count(*) FROM r, accounts WHERE user_id = B; 2 A?; 1 A=1; 2 INSERT INTO r VALUES (1, ''); 1 COMMIT; 2 COMMIT`,
+	},
 	{"read-only anomaly", 2, `1 A? => D:0; 1 B?; 2 A=1; 2 COMMIT; 3 SET TRANSACTION READ ONLY; 3 A? => D:1; 3 B? => D:0; 3 COMMIT; 1 B=2; 1 COMMIT`},
 	{"read-only anomaly, not declared", 2, `1 A? => D:0; 1 B?; 2 A=1; 2 COMMIT; 3 A? => D:1; 3 B? => D:0; 3 COMMIT; 1 B=2; 1 COMMIT`},
 }

@@ -30,7 +30,8 @@ func TestBehindReadOnly(t *testing.T) {
 			t.Errorf("a read and a write in one pipeline: %s, want an answer that contains D:a C:SELECT 1 and ends in C:UPDATE 1 Z:I", got)
 		}
 		r.settled(c, one)
-		if got := c.roundTrip(extended("BEGIN READ ONLY", one, "COMMIT", "BEGIN", update, "COMMIT")...); !strings.Contains(got, "D:a C:SELECT 1") || strings.Contains(got, "E:") || !strings.Contains(got, "C:UPDATE 1") {
+		if got := c.roundTrip(extended("BEGIN READ ONLY", one, "COMMIT", "BEGIN", update, "COMMIT")...); !strings.Contains(got, "D:a C:SELECT 1") ||
+			strings.Contains(got, "E:") || !strings.Contains(got, "C:UPDATE 1") {
 			t.Errorf("two transactions in one pipeline: %s, want an answer that contains D:a C:SELECT 1 and has no error and contains C:UPDATE 1", got)
 		}
 		r.settled(c, one)

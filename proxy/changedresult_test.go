@@ -32,11 +32,13 @@ func TestChangedResult(t *testing.T) {
 		}
 	}
 	const setup = `DROP VIEW IF EXISTS o; DROP FUNCTION IF EXISTS f; DROP TABLE IF EXISTS w, ref; DROP TYPE IF EXISTS mood, mode; ` +
-		`CREATE TYPE mood AS ENUM ('ok'); CREATE TYPE mode AS ENUM ('ok'); CREATE TABLE w (user_id int, b int, c varchar(5), m mood); CREATE TABLE ref (id int, b int); ` +
+		`CREATE TYPE mood AS ENUM ('ok'); CREATE TYPE mode AS ENUM ('ok'); CREATE TABLE w (user_id int, b int, c varchar(5), m mood); ` +
+		`CREATE TABLE ref (id int, b int); ` +
 		`CREATE VIEW o AS SELECT user_id, b FROM w; CREATE FUNCTION f() RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 1'`
 	const rows = "INSERT INTO w SELECT n, 2, 'x', 'ok' FROM generate_series(1, 9) n; INSERT INTO ref VALUES (1, 2)"
 	statements := []string{
-		"SELECT * FROM w WHERE user_id = 1", "SELECT b, c FROM w WHERE user_id = 1", "SELECT user_id FROM w WHERE user_id = 1 AND b = $1", "SELECT m FROM w WHERE user_id = 1",
+		"SELECT * FROM w WHERE user_id = 1", "SELECT b, c FROM w WHERE user_id = 1",
+		"SELECT user_id FROM w WHERE user_id = 1 AND b = $1", "SELECT m FROM w WHERE user_id = 1",
 		"SELECT * FROM ref", "SELECT * FROM o WHERE user_id = 2", "SELECT f()",
 		"SELECT * FROM w", "SELECT * FROM w ORDER BY user_id", "SELECT b, count(*) FROM w GROUP BY b", "SELECT * FROM w UNION SELECT * FROM w",
 		"UPDATE w SET c = 'y' WHERE user_id = 1 RETURNING *", "UPDATE w SET c = 'y' RETURNING *", "DELETE FROM w WHERE user_id = $1 AND b = 7",
@@ -212,7 +214,8 @@ func (c *client) told(messages ...pgproto3.FrontendMessage) string {
 		case *pgproto3.CommandComplete:
 			list = append(list, string(m.CommandTag))
 		case *pgproto3.ErrorResponse:
-			if n := len(list); n > 0 && (list[n-1] == "BindComplete" || strings.HasPrefix(list[n-1], "parameters")) { // an error may come with the Bind, or behind it
+			if n := len(list); n > 0 && (list[n-1] == "BindComplete" || strings.HasPrefix(list[n-1], "parameters")) {
+				// an error may come with the Bind, or behind it
 				list = list[:n-1]
 			}
 			list = append(list, m.Severity, m.Code, m.Message)

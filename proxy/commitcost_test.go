@@ -237,7 +237,9 @@ func TestIdentityIsAskedOnce(t *testing.T) {
 	c.does("CREATE TABLE notes (id serial PRIMARY KEY, user_id bigint NOT NULL, n int)")
 	c.does("INSERT INTO notes (user_id) VALUES (" + user + ")")
 	both := func(int) {
-		for _, sql := range []string{"BEGIN", "UPDATE notes SET n = 1 WHERE user_id = " + user, "DELETE FROM notes WHERE n = 0 AND user_id = " + user, "COMMIT"} {
+		for _, sql := range []string{
+			"BEGIN", "UPDATE notes SET n = 1 WHERE user_id = " + user, "DELETE FROM notes WHERE n = 0 AND user_id = " + user, "COMMIT",
+		} {
 			c.does(sql)
 		}
 	}

@@ -20,9 +20,11 @@ func TestForeignKeysWhileRowsMove(t *testing.T) {
 		"CREATE TABLE tags (user_id bigint, photo_id int REFERENCES photos ON DELETE CASCADE)",
 		"CREATE TABLE likes (user_id bigint, photo_id int NOT NULL REFERENCES photos ON DELETE CASCADE)",
 		"CREATE TABLE notes (user_id bigint, id int PRIMARY KEY, album_id int REFERENCES albums ON DELETE CASCADE, parent_id int REFERENCES notes)",
-		"CREATE TABLE lines (id int PRIMARY KEY, note_id int NOT NULL REFERENCES notes ON DELETE CASCADE, photo_id int NOT NULL REFERENCES photos ON DELETE CASCADE)",
+		"CREATE TABLE lines (id int PRIMARY KEY, note_id int NOT NULL REFERENCES notes " +
+			"ON DELETE CASCADE, photo_id int NOT NULL REFERENCES photos ON DELETE CASCADE)",
 		"CREATE TABLE counts (user_id bigint PRIMARY KEY, photos int)",
-		"CREATE FUNCTION count_photos() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE counts SET photos = photos - 1 WHERE user_id = " + far + "; RETURN NULL; END'",
+		"CREATE FUNCTION count_photos() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE counts " +
+			"SET photos = photos - 1 WHERE user_id = " + far + "; RETURN NULL; END'",
 		"CREATE TRIGGER count AFTER DELETE ON photos FOR EACH ROW EXECUTE FUNCTION count_photos()",
 		"INSERT INTO albums VALUES (" + far + ", 1), (" + far + ", 2)",
 		"INSERT INTO counts VALUES (" + far + ", 3)",
@@ -47,7 +49,8 @@ func TestForeignKeysWhileRowsMove(t *testing.T) {
 	c.want("SELECT id FROM lines", "T D:2 C:SELECT 1 Z:I")
 	c.want("SELECT photos FROM counts", "T D:1 C:SELECT 1 Z:I")
 	c.want("INSERT INTO photos VALUES ("+far+", 20, 2, 'a')", "E:23505 Z:I")
-	if got := k.ask(1, "SELECT id FROM photos UNION ALL SELECT id FROM shardproxy_index.\"photos/here\" UNION ALL SELECT id FROM notes UNION ALL SELECT id FROM lines ORDER BY 1"); strings.Join(got, " ") != "1 1 2 2 3 10 10 11 11" {
+	if got := k.ask(1, "SELECT id FROM photos UNION ALL SELECT id FROM shardproxy_index.\"photos/here\" "+
+		"UNION ALL SELECT id FROM notes UNION ALL SELECT id FROM lines ORDER BY 1"); strings.Join(got, " ") != "1 1 2 2 3 10 10 11 11" {
 		t.Errorf("the copies are %v, want all of them, until the mover changes them", got)
 	}
 	k.atRest()
@@ -63,7 +66,8 @@ func TestCascadeBehindACutover(t *testing.T) {
 		"CREATE TABLE albums (user_id bigint, id int PRIMARY KEY)",
 		"CREATE TABLE photos (user_id bigint, album_id int REFERENCES albums ON DELETE CASCADE)",
 		"CREATE TABLE counts (user_id bigint PRIMARY KEY, photos int)",
-		"CREATE FUNCTION count_photos() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE counts SET photos = photos - 1 WHERE user_id = " + far + "; RETURN NULL; END'",
+		"CREATE FUNCTION count_photos() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE counts " +
+			"SET photos = photos - 1 WHERE user_id = " + far + "; RETURN NULL; END'",
 		"CREATE TRIGGER count AFTER DELETE ON photos FOR EACH ROW EXECUTE FUNCTION count_photos()",
 		"INSERT INTO albums VALUES (" + far + ", 1)",
 		"INSERT INTO counts VALUES (" + far + ", 1)",
@@ -95,7 +99,8 @@ func TestReferenceRowsWhileRowsMove(t *testing.T) {
 	for _, sql := range []string{
 		"CREATE TABLE albums (user_id bigint, id int PRIMARY KEY)",
 		"CREATE TABLE kinds (id int PRIMARY KEY, album_id int REFERENCES albums ON DELETE CASCADE)",
-		"CREATE TABLE photos (user_id bigint, id int, kind int REFERENCES kinds ON DELETE CASCADE ON UPDATE CASCADE, other int REFERENCES kinds ON DELETE SET NULL)",
+		"CREATE TABLE photos (user_id bigint, id int, kind int REFERENCES kinds ON DELETE CASCADE " +
+			"ON UPDATE CASCADE, other int REFERENCES kinds ON DELETE SET NULL)",
 		"INSERT INTO albums VALUES (" + far + ", 1)",
 		"INSERT INTO kinds VALUES (1, 1), (2, NULL), (3, NULL), (4, NULL)",
 		rows,

@@ -58,13 +58,15 @@ func TestConflictWithCopy(t *testing.T) {
 	c.want("ALTER TABLE seats ADD COLUMN row int, ADD COLUMN door text", "C:ALTER TABLE Z:I")
 	c.want("ALTER TABLE seats RENAME COLUMN door TO entrance", "C:ALTER TABLE Z:I")
 	c.want("ALTER TABLE seats DROP COLUMN row", "C:ALTER TABLE Z:I")
-	c.want("CREATE TABLE tags (user_id bigint PRIMARY KEY, tag text DEFAULT 'None', low text GENERATED ALWAYS AS (lower(tag)) STORED UNIQUE)", "C:CREATE TABLE Z:I")
+	c.want("CREATE TABLE tags (user_id bigint PRIMARY KEY, tag text DEFAULT 'None', low text GENERATED ALWAYS AS (lower(tag)) STORED UNIQUE)",
+		"C:CREATE TABLE Z:I")
 	from, to, other := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0)), itoa(k.keyOn(1, 1))
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
 	k.ask(1, "SET session_replication_role = replica; INSERT INTO tags VALUES ("+from+"); SELECT 1")
 	c.want("INSERT INTO tags VALUES ("+to+") ON CONFLICT (low) DO NOTHING RETURNING low", "T D:none C:INSERT 0 1 Z:I")
 	c.want("INSERT INTO seats VALUES ("+from+", 1, 'Ann')", "C:INSERT 0 1 Z:I")
-	k.ask(1, "SET session_replication_role = replica; INSERT INTO seats SELECT "+from+", s, CASE s WHEN 1 THEN 'Ann' ELSE 'copy' || s END FROM generate_series(1, 20) s; SELECT 1")
+	k.ask(1, "SET session_replication_role = replica; "+
+		"INSERT INTO seats SELECT "+from+", s, CASE s WHEN 1 THEN 'Ann' ELSE 'copy' || s END FROM generate_series(1, 20) s; SELECT 1")
 	insert := func(row string) string { return "INSERT INTO seats VALUES (" + row + ") ON CONFLICT " }
 
 	c.want(insert(to+", 2")+"DO NOTHING", "C:INSERT 0 1 Z:I")
@@ -76,7 +78,8 @@ func TestConflictWithCopy(t *testing.T) {
 	c.want(insert(to+", 31, 'COPY9'")+"(lower(name)) DO UPDATE SET name = 'met'", "C:INSERT 0 1 Z:I")
 	c.want("INSERT INTO seats SELECT user_id, seat + 8 FROM seats WHERE user_id = "+to+" AND seat = 2 ON CONFLICT DO NOTHING", "C:INSERT 0 1 Z:I")
 	c.wantPipe("1 2 C:INSERT 0 1 1 2 D:12 C:INSERT 0 1 Z:I",
-		join(run("INSERT INTO seats VALUES ($1, 11) ON CONFLICT DO NOTHING", other), run("INSERT INTO seats VALUES ($1, 12) ON CONFLICT (seat) DO UPDATE SET name = 'met' RETURNING seat", other))...)
+		join(run("INSERT INTO seats VALUES ($1, 11) ON CONFLICT DO NOTHING", other),
+			run("INSERT INTO seats VALUES ($1, 12) ON CONFLICT (seat) DO UPDATE SET name = 'met' RETURNING seat", other))...)
 
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.want("SAVEPOINT a", "C:SAVEPOINT Z:T")
@@ -150,7 +153,8 @@ func TestCopyInTheWayTakesItsChildren(t *testing.T) {
 	c.does("CREATE TABLE tracks (id int PRIMARY KEY, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
 	c.does("CREATE TABLE plays (track int NOT NULL REFERENCES tracks ON DELETE CASCADE)")
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
-	k.ask(1, "SET session_replication_role = replica; INSERT INTO projects VALUES (1, "+itoa(k.keyOn(0, 0))+"); INSERT INTO tracks VALUES (2, 1); INSERT INTO plays VALUES (2); SELECT 1")
+	k.ask(1, "SET session_replication_role = replica; INSERT INTO projects VALUES (1, "+itoa(k.keyOn(0, 0))+"); INSERT INTO tracks VALUES (2, 1); "+
+		"INSERT INTO plays VALUES (2); SELECT 1")
 	c.want("INSERT INTO projects VALUES (1, "+itoa(k.keyOn(1, 0))+")", "C:INSERT 0 1 Z:I")
 	c.want("SELECT (SELECT count(*) FROM tracks) + (SELECT count(*) FROM plays)", "T D:0 C:SELECT 1 Z:I")
 }

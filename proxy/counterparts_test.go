@@ -192,7 +192,8 @@ func TestFindingsBesideCopies(t *testing.T) {
 	k.withLikes(c)
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
 	c.does(fmt.Sprintf("INSERT INTO likes VALUES (%d, 3), (%d, 2)", k.keyOn(0, 0), k.keyOn(0, 0)))
-	k.ask(1, fmt.Sprintf("SET session_replication_role = replica; SET shardproxy.move = 'copy'; INSERT INTO posts VALUES (1, %d); INSERT INTO likes SELECT %[1]d, generate_series(1, 3); SELECT 1", k.keyOn(0, 0)))
+	k.ask(1, fmt.Sprintf("SET session_replication_role = replica; SET shardproxy.move = 'copy'; "+
+		"INSERT INTO posts VALUES (1, %d); INSERT INTO likes SELECT %[1]d, generate_series(1, 3); SELECT 1", k.keyOn(0, 0)))
 	const rr = "BEGIN ISOLATION LEVEL REPEATABLE READ; "
 	for _, begin := range []string{"BEGIN", rr + "SELECT count(*) FROM posts", rr + "SELECT FROM posts WHERE user_id = " + itoa(k.keyOn(1, 0))} {
 		for sql, rows := range map[string]int{

@@ -163,7 +163,8 @@ func TestOwnSnapshots(t *testing.T) {
 	finish := b.halfCommitted(writer, 2)
 
 	c.fails("SET shardproxy.snapshot = quick", "22023")
-	c.want("BEGIN; SET LOCAL shardproxy.snapshot = shard; "+sum+"; COMMIT; SHOW shardproxy.snapshot", "C:BEGIN C:SET T D:-5 C:SELECT 1 C:COMMIT T D:exact C:SHOW Z:I")
+	c.want("BEGIN; SET LOCAL shardproxy.snapshot = shard; "+sum+"; COMMIT; SHOW shardproxy.snapshot",
+		"C:BEGIN C:SET T D:-5 C:SELECT 1 C:COMMIT T D:exact C:SHOW Z:I")
 	b.connect("options", "-c shardproxy.snapshot=shard").want(sum, "T D:-5 C:SELECT 1 Z:I")
 	c.want("SET shardproxy.snapshot = shard; "+sum+"; RESET shardproxy.snapshot", "C:SET T D:-5 C:SELECT 1 C:RESET Z:I")
 	c.want(fmt.Sprintf("%s WHERE user_id IN (%d, %d)", sum, b.keys[0], b.keys[1]), "T D:-5 C:SELECT 1 Z:I") // its shards are calm

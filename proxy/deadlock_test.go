@@ -170,12 +170,14 @@ func TestDeadlockOnOneServerIsPostgreSQLs(t *testing.T) {
 func TestSchemaReadGivesWay(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
-	c.want("CREATE TABLE a (user_id bigint); CREATE VIEW v AS TABLE a; CREATE TABLE b (user_id bigint, n int GENERATED ALWAYS AS (1) STORED)", "C:CREATE TABLE C:CREATE VIEW C:CREATE TABLE Z:I")
+	c.want("CREATE TABLE a (user_id bigint); CREATE VIEW v AS TABLE a; CREATE TABLE b (user_id bigint, n int GENERATED ALWAYS AS (1) STORED)",
+		"C:CREATE TABLE C:CREATE VIEW C:CREATE TABLE Z:I")
 	c.want("BEGIN; LOCK b", "C:BEGIN C:LOCK TABLE Z:T")
 	read := make(chan error, 1)
 	go func() { read <- k.srv.Schema.Reload(t.Context()) }()
 	watcher := k.connect()
-	for watcher.query("SELECT FROM pg_locks WHERE NOT granted AND relation = 'b'::regclass AND database = (SELECT oid FROM pg_database WHERE datname = current_database())") == "T C:SELECT 0 Z:I" {
+	for watcher.query("SELECT FROM pg_locks WHERE NOT granted AND relation = 'b'::regclass "+
+		"AND database = (SELECT oid FROM pg_database WHERE datname = current_database())") == "T C:SELECT 0 Z:I" {
 		watcher.query("SELECT pg_sleep(0.01)")
 	}
 	watcher.query("SELECT pg_sleep(1.1)") // PostgreSQL looks once for the deadlock of a wait: the client's would be the one to find it

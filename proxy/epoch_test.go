@@ -194,7 +194,8 @@ func TestFenceOfNewTables(t *testing.T) {
 	if err := k.srv.Schema.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	const fenced = "SELECT c.relname FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid WHERE t.tgname = 'shardproxy_epoch' AND c.relname LIKE 'new%' ORDER BY 1"
+	const fenced = "SELECT c.relname FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid " +
+		"WHERE t.tgname = 'shardproxy_epoch' AND c.relname LIKE 'new%' ORDER BY 1"
 	c.want("CREATE TABLE new1 (user_id int PRIMARY KEY)", "C:CREATE TABLE Z:I")
 	c.wantPipe("1 2 C:CREATE TABLE Z:I", join(run("CREATE TABLE new2 (user_id int PRIMARY KEY) PARTITION BY RANGE (user_id)"))...)
 	c.want("BEGIN", "C:BEGIN Z:T")

@@ -37,5 +37,6 @@ func TestExclusionsDecidePlacements(t *testing.T) {
 	if err := k.srv.Schema.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	c.want("ALTER TABLE filled ADD note text; ALTER TABLE filled ALTER room TYPE bigint; ALTER TABLE filled RENAME TO old", "C:ALTER TABLE C:ALTER TABLE C:ALTER TABLE Z:I")
+	c.want("ALTER TABLE filled ADD note text; ALTER TABLE filled ALTER room TYPE bigint; ALTER TABLE filled RENAME TO old",
+		"C:ALTER TABLE C:ALTER TABLE C:ALTER TABLE Z:I")
 }

@@ -96,7 +96,10 @@ func TestExplainAnalyzeOfReads(t *testing.T) {
 			[]any{"a"},
 			"Shardproxy:9/63@3[Scan:3/21@3[plan] Narrowed Scan:3/21@3[plan] Final Step:9/63@1]",
 		},
-		{"SELECT a.v FROM t a JOIN t b ON a.v < b.v WHERE b.v = 'b'", nil, "Shardproxy:9/63@3[Scans:9/63@3[Scan:6/42@3[plan] Scan:3/21@3[plan]] Final Step:9/63@1]"},
+		{
+			"SELECT a.v FROM t a JOIN t b ON a.v < b.v WHERE b.v = 'b'", nil,
+			"Shardproxy:9/63@3[Scans:9/63@3[Scan:6/42@3[plan] Scan:3/21@3[plan]] Final Step:9/63@1]",
+		},
 	}
 	for _, begin := range []string{"", "BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ"} {
 		c.query(begin)
@@ -129,7 +132,8 @@ func TestExplainAnalyzeOfWrites(t *testing.T) {
 		{"DELETE FROM t WHERE v = (SELECT min(v) FROM t) RETURNING v", "Shardproxy:3/21@3[Scan:3/21@3 Broadcast:3/21@3[Write:3/21@3]]", "3"},
 		{"INSERT INTO t SELECT -1, max(v) FROM t", "Shardproxy:1/0@3[Subplan:1/13@3[Scan:3/21@3 Final Step:1/13@1] Repartition:1/0@1]", "4"},
 		{
-			fmt.Sprintf("WITH made AS (INSERT INTO t VALUES (%d, 'c'), (%d, 'c'), (%d, 'c') RETURNING v) SELECT count(*) FROM made", k.keyOn(0, 2), k.keyOn(1, 2), k.keyOn(2, 2)),
+			fmt.Sprintf("WITH made AS (INSERT INTO t VALUES (%d, 'c'), (%d, 'c'), (%d, 'c') RETURNING v) SELECT count(*) FROM made",
+				k.keyOn(0, 2), k.keyOn(1, 2), k.keyOn(2, 2)),
 			"Shardproxy:1/7@3[Subplan:3/21@3[Write:3/21@3] Subplan:1/7@1[Scan:1/7@1]]", "7",
 		},
 	} {

@@ -33,7 +33,8 @@ func TestExplainOfSteps(t *testing.T) {
 		{"SELECT a.v || 'row' FROM t a JOIN t b ON a.v = b.v", "rows=4 ", "Plan: gathered"},
 	} {
 		got := c.query("EXPLAIN ANALYZE " + test.sql)
-		if !strings.HasPrefix(got, "T D:Shardproxy") || !strings.Contains(got, test.rows) || !strings.Contains(got, test.plan) || strings.Contains(got, "ownrow") {
+		if !strings.HasPrefix(got, "T D:Shardproxy") || !strings.Contains(got, test.rows) ||
+			!strings.Contains(got, test.plan) || strings.Contains(got, "ownrow") {
 			t.Errorf("EXPLAIN ANALYZE %s gave %s, want %s and %s", test.sql, got, test.rows, test.plan)
 		}
 	}

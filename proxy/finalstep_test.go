@@ -71,7 +71,8 @@ func TestFinishInTransaction(t *testing.T) {
 func TestFinishExtended(t *testing.T) {
 	k := filled(t, 5)
 	c := k.connect()
-	c.wantPipe("1 t T Z:I", parse("g", "SELECT v, count(*) + $3 FROM t WHERE v <> $1 GROUP BY v HAVING count(*) < $2 ORDER BY v LIMIT $4"), describeS("g"), syncM)
+	c.wantPipe("1 t T Z:I", parse("g", "SELECT v, count(*) + $3 FROM t WHERE v <> $1 GROUP BY v HAVING count(*) < $2 ORDER BY v LIMIT $4"),
+		describeS("g"), syncM)
 	for range 2 { // the second time the backends have the texts
 		c.wantPipe("2 T D:a,4 D:c,4 C:SELECT 2 Z:I", bind("", "g", "b", "9", "1", "2"), describeP(""), executeM("", 0), syncM)
 	}

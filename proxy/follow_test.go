@@ -39,7 +39,13 @@ func TestTransactionsFollow(t *testing.T) {
 		{"writes elsewhere", "BEGIN", []step{write(three, done), read(one)}, []step{write(one, done), read(two)}, "COMMIT", [kitShards]int{0, 1, 1}},
 		{"writes where the keys go", "BEGIN", []step{read(one)}, []step{write(one, done), write(two, done)}, "ROLLBACK", [kitShards]int{}},
 		{"nothing yet", "BEGIN ISOLATION LEVEL REPEATABLE READ", nil, []step{write(one, done), read(two)}, "COMMIT", [kitShards]int{0, 1, 0}},
-		{"one snapshot", "BEGIN ISOLATION LEVEL REPEATABLE READ", []step{read(one)}, []step{write(three, done), write(one, refused)}, "ROLLBACK", [kitShards]int{}},
+		{
+			"one snapshot", "BEGIN ISOLATION LEVEL REPEATABLE READ",
+			[]step{read(one)},
+			[]step{write(three, done), write(one, refused)},
+			"ROLLBACK",
+			[kitShards]int{},
+		},
 		{
 			"locks the row", "BEGIN",
 			[]step{{"SELECT v FROM t WHERE user_id = " + three + " FOR UPDATE", "T C:SELECT 0 Z:T"}},

@@ -72,7 +72,8 @@ func (k *albumKit) behind(c *client, messages []pgproto3.FrontendMessage, releas
 	answered := make(chan string, 1)
 	go func() { answered <- c.answer("Z") }()
 	waitFor(k.t, "a backend waits for a lock", func() bool {
-		waited = k.watcher.value("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted) OR EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')") == "t"
+		waited = k.watcher.value("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted) "+
+			"OR EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')") == "t"
 		return waited || len(answered) > 0
 	})
 	release()
@@ -140,7 +141,8 @@ func (k *albumKit) costs() {
 func (k *albumKit) writeFollows() {
 	t := k.t
 	k.do(k.connect(), albumRows...)
-	const up, down, song = "UPDATE albums SET user_id = U2 WHERE id = 1", "UPDATE albums SET user_id = U0 WHERE id = 1", "UPDATE songs SET album_id = 8, n = 5 WHERE id = 1"
+	const up, down, song = "UPDATE albums SET user_id = U2 WHERE id = 1", "UPDATE albums SET user_id = U0 " +
+		"WHERE id = 1", "UPDATE songs SET album_id = 8, n = 5 WHERE id = 1"
 	sides := [][2]*client{{k.plain(), k.plain()}, {k.second().connect(), k.connect()}}
 	for _, clients := range sides {
 		clients[1].does("PREPARE bump (int) AS UPDATE albums SET n = n + 1 WHERE id = $1")
@@ -220,7 +222,8 @@ func (k *albumKit) halfCommittedMove() {
 			for _, way := range []struct{ from, to string }{{"U0", "U2"}, {"U2", "U0"}} { // the first shard decides
 				k.do(c, "UPDATE albums SET user_id = "+way.from+" WHERE id = 1", test.sql)
 				k.do(mover, "BEGIN", "UPDATE albums SET user_id = "+way.to+" WHERE id = 1")
-				if got, _ := k.behind(c, asking.messages(test.sql), k.halfCommitted(mover, 2)); !strings.Contains(got, " "+test.want+" ") && !strings.HasPrefix(got, test.want+" ") {
+				if got, _ := k.behind(c, asking.messages(test.sql), k.halfCommitted(mover, 2)); !strings.Contains(got,
+					" "+test.want+" ") && !strings.HasPrefix(got, test.want+" ") {
 					t.Errorf("%s, %s, from %s to %s = %s, want %s", test.sql, asking.name, way.from, way.to, got, test.want)
 				}
 			}

@@ -12,7 +12,8 @@ func TestOnlyGivenIDsAskOtherShards(t *testing.T) {
 	c.does("CREATE TABLE drawn (user_id bigint, id serial PRIMARY KEY, token uuid UNIQUE DEFAULT gen_random_uuid())")
 	c.does("ALTER TABLE drawn SET (shardproxy.id_entries = off)")
 	readers := func() int {
-		return k.count(2, "SELECT 1 FROM pg_locks WHERE relation = 'drawn'::regclass AND database = (SELECT oid FROM pg_database WHERE datname = current_database())")
+		return k.count(2,
+			"SELECT 1 FROM pg_locks WHERE relation = 'drawn'::regclass AND database = (SELECT oid FROM pg_database WHERE datname = current_database())")
 	}
 	user := k.keyOn(1, 0)
 	c.does("BEGIN")

@@ -35,7 +35,8 @@ func TestHeat(t *testing.T) {
 	c.query("SELECT count(*) FROM t WHERE v = 'a'")
 	c.roundTrip(append(run("SELECT count(*) FROM t WHERE v = $1", "b"), syncM)...)
 	scatters := slices.DeleteFunc(k.srv.Heat.Statements.List(time.Now()), func(s heat.Statement) bool { return !s.Scatter })
-	if len(scatters) != 1 || scatters[0].Shape != "SELECT count(*) FROM t WHERE v = $1" || scatters[0].Calls != 2 || scatters[0].Shards != 2*kitShards || scatters[0].Why == nil {
+	if len(scatters) != 1 || scatters[0].Shape != "SELECT count(*) FROM t WHERE v = $1" || scatters[0].Calls != 2 ||
+		scatters[0].Shards != 2*kitShards || scatters[0].Why == nil {
 		t.Errorf("scatters = %+v, want one shape with two calls on all shards, and a reason", scatters)
 	}
 }

@@ -90,11 +90,20 @@ func TestHoldOfAPipeline(t *testing.T) {
 		want string
 		c    *client
 	}{
-		{pipe: join(run(insertT, free, "free"), run(insertT, from, "moved"), run(read, free)), want: "1 2 C:INSERT 0 1 1 2 C:INSERT 0 1 1 2 D:free C:SELECT 1 Z:I"},
+		{
+			pipe: join(run(insertT, free, "free"), run(insertT, from, "moved"), run(read, free)),
+			want: "1 2 C:INSERT 0 1 1 2 C:INSERT 0 1 1 2 D:free C:SELECT 1 Z:I",
+		},
 		{pipe: join(run(read, to), run(insertT, to, "other")), want: "1 2 C:SELECT 0 1 2 C:INSERT 0 1 Z:I"},
 		{pipe: join(run(insertT, itoa(k.keyOn(2, 1)), "free"), run("SELECT v FROM t WHERE v = 'none'")), want: "1 2 C:INSERT 0 1 1 2 C:SELECT 0 Z:I"},
-		{pipe: join(portal, run(read, itoa(k.keyOn(0, 1))), []pgproto3.FrontendMessage{executeM("p", 0)}), want: "1 2 D:1 s 1 2 C:SELECT 0 D:2 D:3 C:SELECT 2 Z:I"},
-		{pipe: join(run("BEGIN"), run(read, free), run(read, itoa(k.keyOn(0, 1))), run("COMMIT")), want: "1 2 C:BEGIN 1 2 C:SELECT 0 1 2 C:SELECT 0 1 2 C:COMMIT Z:I"},
+		{
+			pipe: join(portal, run(read, itoa(k.keyOn(0, 1))), []pgproto3.FrontendMessage{executeM("p", 0)}),
+			want: "1 2 D:1 s 1 2 C:SELECT 0 D:2 D:3 C:SELECT 2 Z:I",
+		},
+		{
+			pipe: join(run("BEGIN"), run(read, free), run(read, itoa(k.keyOn(0, 1))), run("COMMIT")),
+			want: "1 2 C:BEGIN 1 2 C:SELECT 0 1 2 C:SELECT 0 1 2 C:COMMIT Z:I",
+		},
 	}
 	n := k.srv.Stats.Held.Load()
 	for i := range waits {

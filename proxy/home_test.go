@@ -71,7 +71,9 @@ func TestNewHomeShowsNoLess(t *testing.T) {
 func TestHomeStaysWithItsOIDs(t *testing.T) {
 	k := newKit(t)
 	k.connect().does("CREATE TYPE mood AS ENUM ('glad'); CREATE TABLE moods (m mood); INSERT INTO moods VALUES ('glad')")
-	for _, sql := range []string{"SELECT oid FROM pg_type WHERE typname = 'mood'", "SELECT enumtypid FROM pg_enum", "SELECT 'mood'::regtype::oid", "SELECT to_regtype('mood')::oid"} {
+	for _, sql := range []string{
+		"SELECT oid FROM pg_type WHERE typname = 'mood'", "SELECT enumtypid FROM pg_enum", "SELECT 'mood'::regtype::oid", "SELECT to_regtype('mood')::oid",
+	} {
 		c := k.connect()
 		want := c.value(sql)
 		for range 10 {

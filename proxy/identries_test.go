@@ -259,7 +259,8 @@ func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
 		c.does("CREATE TABLE " + name + " (id serial PRIMARY KEY, user_id bigint NOT NULL)")
 	}
 	procedure := func(name string) {
-		c.does(fmt.Sprintf("CREATE PROCEDURE renew_%[1]s(u bigint) LANGUAGE plpgsql AS $$ BEGIN DELETE FROM %[1]s WHERE user_id = u; COMMIT; DELETE FROM public.%[1]s WHERE user_id = u; END $$", name))
+		c.does(fmt.Sprintf("CREATE PROCEDURE renew_%[1]s(u bigint) LANGUAGE plpgsql AS $$ BEGIN DELETE FROM %[1]s WHERE user_id = u; "+
+			"COMMIT; DELETE FROM public.%[1]s WHERE user_id = u; END $$", name))
 	}
 	table("older")
 	procedure("older")

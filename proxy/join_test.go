@@ -39,7 +39,9 @@ func TestJoinedElsewhere(t *testing.T) {
 	replica := topology.Node{Host: "127.0.0.1", Port: 2, Database: "none", Role: topology.Replica}
 	k.srv.Publish(k.apply(topology.Batch{
 		k.moveOf(0, 1), // so that it cannot go over to this map
-		topology.SetShardState{Name: "s4", State: topology.ShardActive}, topology.AddNode{Shard: "s4", Node: replica}, topology.SetPrimary{Shard: "s4", Node: replica},
+		topology.SetShardState{Name: "s4", State: topology.ShardActive},
+		topology.AddNode{Shard: "s4", Node: replica},
+		topology.SetPrimary{Shard: "s4", Node: replica},
 	}))
 	c.want("INSERT INTO r VALUES (1, 'row')", "E:40001 Z:E")
 	c.want("ROLLBACK", "C:ROLLBACK Z:I")

@@ -15,7 +15,8 @@ import (
 func TestFenceDoesNotRepeatProcedures(t *testing.T) {
 	k := newKit(t)
 	for i := range kitShards {
-		k.ask(i, "CREATE TABLE log (n int); CREATE PROCEDURE p(key bigint) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO log VALUES (1); COMMIT; INSERT INTO t VALUES (key, 'p'); END $$; SELECT 1")
+		k.ask(i, "CREATE TABLE log (n int); CREATE PROCEDURE p(key bigint) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO log VALUES (1); "+
+			"COMMIT; INSERT INTO t VALUES (key, 'p'); END $$; SELECT 1")
 	}
 	k.fences(k.srv.Snapshot())
 	k.ask(0, "DROP TRIGGER IF EXISTS shardproxy_epoch ON log; SELECT 1")

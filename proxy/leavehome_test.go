@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestWriteWhileHomeIsLeft writes a table while the foreign key is dropped by which its rows live with others: the new row is on all shards, as the others are then.
+// TestWriteWhileHomeIsLeft writes a table while the foreign key is dropped by which its rows live with others: the new
+// row is on all shards, as the others are then.
 func TestWriteWhileHomeIsLeft(t *testing.T) {
 	k := placing(t)
 	c, writer, dropper := k.connect(), k.connect(), k.connect()

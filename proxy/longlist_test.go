@@ -10,7 +10,9 @@ import (
 func TestLongLists(t *testing.T) {
 	k := newKit(t)
 	c, plain := k.connect(), k.directTo(k.pg.CreateDatabase(t))
-	for _, sql := range []string{"CREATE TABLE boards (id serial PRIMARY KEY, user_id int NOT NULL, n int)", "CREATE TABLE pins (user_id int NOT NULL, board int REFERENCES boards)"} {
+	for _, sql := range []string{
+		"CREATE TABLE boards (id serial PRIMARY KEY, user_id int NOT NULL, n int)", "CREATE TABLE pins (user_id int NOT NULL, board int REFERENCES boards)",
+	} {
 		c.does(sql)
 		plain.does(sql)
 	}
@@ -23,11 +25,14 @@ func TestLongLists(t *testing.T) {
 			}
 			return strings.Join(items, ",")
 		}
-		statements := []string{"INSERT INTO boards (user_id, n) VALUES " + list("("+owner+", %[1]d)", 0) + " RETURNING *", "INSERT INTO pins VALUES " + list("(1, %d)", 0)}
+		statements := []string{
+			"INSERT INTO boards (user_id, n) VALUES " + list("("+owner+", %[1]d)", 0) + " RETURNING *", "INSERT INTO pins VALUES " + list("(1, %d)", 0),
+		}
 		for _, ids := range []string{list("%d", 0), list("%d", 3), list("'%d'", 1) + ", NULL"} { // the last ids are of other shards
 			statements = append(statements,
 				"SELECT * FROM boards WHERE id IN ("+ids+") AND n > 2 ORDER BY id", "SELECT count(*), avg(n) FROM boards WHERE user_id IN ("+ids+")",
-				"UPDATE boards SET n = n + 1 WHERE id IN ("+ids+") AND n > 3", "SELECT sum(board) FROM pins WHERE board IN ("+ids+")", "SELECT count(*) FROM boards WHERE n IN ("+ids+", 'x')")
+				"UPDATE boards SET n = n + 1 WHERE id IN ("+ids+") AND n > 3", "SELECT sum(board) FROM pins WHERE board IN ("+ids+")",
+				"SELECT count(*) FROM boards WHERE n IN ("+ids+", 'x')")
 		}
 		for _, sql := range statements {
 			c.want(sql, plain.query(sql))

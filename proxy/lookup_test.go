@@ -35,7 +35,8 @@ func TestLookUpInOneSnapshot(t *testing.T) {
 func TestLookUpAsksOneShard(t *testing.T) {
 	c := newKit(t).beside(func(c *cluster.Config) { c.Scatters.Shards = 1 }).connect()
 	for _, sql := range []string{
-		"CREATE TABLE members (user_id bigint PRIMARY KEY, email varchar(40), nick text, gone date, born date UNIQUE, token bytea UNIQUE, team int, number int, UNIQUE (team, number))",
+		"CREATE TABLE members (user_id bigint PRIMARY KEY, email varchar(40), nick text, gone date, " +
+			"born date UNIQUE, token bytea UNIQUE, team int, number int, UNIQUE (team, number))",
 		"CREATE UNIQUE INDEX members_email ON members (lower(email))",
 		"CREATE UNIQUE INDEX members_nick ON members (nick) WHERE gone IS NULL",
 		"INSERT INTO members VALUES (7, 'Ann@x', 'ann', NULL, '2000-01-02', 'abc', 1, 2)",
@@ -184,7 +185,8 @@ func TestLookUpOfRepeatedValues(t *testing.T) {
 	c := k.connect()
 	a, b := itoa(k.keyOn(0, 0)), itoa(k.keyOn(1, 0))
 	c.does("CREATE TABLE orders (user_id bigint, at timestamptz, code text, note text, PRIMARY KEY (user_id, at))")
-	c.does("INSERT INTO orders VALUES (" + a + ", '2001-01-01', 'x'), (" + a + ", '2001-01-02', 'x'), (" + b + ", '2001-01-01', 'x'), (" + b + ", '2001-01-02', NULL)")
+	c.does("INSERT INTO orders VALUES (" + a + ", '2001-01-01', 'x'), (" + a + ", '2001-01-02', 'x'), (" + b +
+		", '2001-01-01', 'x'), (" + b + ", '2001-01-02', NULL)")
 	c.does("SET timezone = 'Asia/Tokyo'")
 	c.does("CREATE INDEX CONCURRENTLY orders_code_shardproxy ON orders (code)")
 	c.does("CREATE INDEX orders_note_shardproxy ON orders (lower(note))")

@@ -31,7 +31,9 @@ func TestLookUpLeavesCopiesOut(t *testing.T) {
 	for i := range len(ranges) - 1 { // now each shard may have copies
 		from := (i + 2) % len(ranges)
 		shards := k.srv.Snapshot().Shards
-		k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: int64(i + 2), Source: shards[from].Name, Target: shards[i+1].Name, Ranges: ranges[from : from+1]}}))
+		k.srv.Publish(k.apply(topology.SetMoving{
+			Moving: topology.Moving{ID: int64(i + 2), Source: shards[from].Name, Target: shards[i+1].Name, Ranges: ranges[from : from+1]},
+		}))
 	}
 	check()
 	k.atRest()
@@ -53,7 +55,8 @@ func TestWriteByIDMeetsCopy(t *testing.T) {
 		waitFor(t, "the write waits for the table", func() bool {
 			return k.count(0, "SELECT pid FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()") > 0
 		})
-		entry := "UPDATE " + topology.EntriesName("public", "tickets_pkey").SQL() + " e SET shardproxy_key = " + there + " WHERE to_jsonb(e) @> '{\"id\": " + id + "}'"
+		entry := "UPDATE " + topology.EntriesName("public", "tickets_pkey").SQL() + " e SET shardproxy_key = " +
+			there + " WHERE to_jsonb(e) @> '{\"id\": " + id + "}'"
 		k.ask(1, "SET session_replication_role = replica; INSERT INTO tickets VALUES ("+id+", "+there+"); SELECT 1")
 		for shard := range shardDatabases() {
 			k.ask(shard, "SET session_replication_role = replica; "+entry+"; SELECT 1")

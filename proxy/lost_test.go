@@ -137,7 +137,9 @@ func TestDeadIdleBackend(t *testing.T) {
 	c := k.connect()
 	a, b := k.keyOn(0, 0), k.keyOn(1, 0)
 	read, insert := "SELECT v FROM t WHERE user_id = "+itoa(a), "INSERT INTO t VALUES ("+itoa(a)+", 'x')"
-	named := []pgproto3.FrontendMessage{parse("named", "SELECT v FROM t WHERE user_id = $1"), bind("", "named", a), &pgproto3.Describe{ObjectType: 'P'}, &pgproto3.Execute{}, syncM}
+	named := []pgproto3.FrontendMessage{
+		parse("named", "SELECT v FROM t WHERE user_id = $1"), bind("", "named", a), &pgproto3.Describe{ObjectType: 'P'}, &pgproto3.Execute{}, syncM,
+	}
 	for _, test := range []struct {
 		send []pgproto3.FrontendMessage
 		want string
@@ -208,7 +210,8 @@ func TestLostInFlight(t *testing.T) {
 func TestDeadIdleBackendInPreparation(t *testing.T) {
 	k := newKit(t)
 	for sql, want := range map[string]string{
-		"SELEKT 1": "E:42601 Z:I", "SELECT * FROM nowhere": "E:42P01 Z:I", "PREPARE p AS SELECT 1": "C:PREPARE Z:I", "PREPARE p (int) AS SELECT $1": "C:PREPARE Z:I",
+		"SELEKT 1": "E:42601 Z:I", "SELECT * FROM nowhere": "E:42P01 Z:I", "PREPARE p AS SELECT 1": "C:PREPARE Z:I",
+		"PREPARE p (int) AS SELECT $1": "C:PREPARE Z:I",
 	} {
 		c := k.connect()
 		waitFor(t, "a backend that lives", func() bool { return c.query("SELECT 1") == "T D:1 C:SELECT 1 Z:I" })

@@ -25,7 +25,8 @@ func TestMerge(t *testing.T) {
 	c.want("SELECT DISTINCT v > 'b' AS late, v FROM t ORDER BY late DESC LIMIT 4", "T D:t,c D:t,d D:t,e D:f,a C:SELECT 4 Z:I")
 	c.want("SELECT DISTINCT ON (v) v, 1 FROM t ORDER BY v DESC, user_id LIMIT 3", "T D:e,1 D:d,1 D:c,1 C:SELECT 3 Z:I")
 	c.want("SELECT 1 FROM t LIMIT 7", "T"+strings.Repeat(" D:1", 7)+" C:SELECT 7 Z:I")
-	c.want("SELECT user_id <> 0, string_agg(v, '') FROM t GROUP BY user_id HAVING min(v) > 'b' ORDER BY max(v) DESC, 1 LIMIT 4", "T D:t,e D:t,e D:t,e D:t,d C:SELECT 4 Z:I")
+	c.want("SELECT user_id <> 0, string_agg(v, '') FROM t GROUP BY user_id HAVING min(v) > 'b' ORDER BY max(v) DESC, 1 LIMIT 4",
+		"T D:t,e D:t,e D:t,e D:t,d C:SELECT 4 Z:I")
 	c.want("SELECT v, count(*) FROM t GROUP BY v", "T E:53200 Z:I")
 	c.want("SELECT v FROM t ORDER BY v LIMIT 0", "T C:SELECT 0 Z:I")
 	c.want("SELECT v FROM t WHERE v > 'x' ORDER BY v", "T C:SELECT 0 Z:I")
@@ -91,10 +92,13 @@ func TestMergePortals(t *testing.T) {
 	c.wantPipe("2 D:a,t D:a,t s D:a,t D:b,t s Z:I", bind("p", "s", "0"), executeM("p", 2), executeM("p", 2), syncM)
 	c.wantPipe("E:34000 Z:I", executeM("p", 2), syncM)
 	const scattered = "SELECT 1 FROM t WHERE user_id <> $1" // each shard's rows
-	c.wantPipe("1 2 D:1 D:1 s D:1 s"+strings.Repeat(" D:1", 12)+" C:SELECT 12 Z:I", parse("", scattered), bind("", "", "0"), executeM("", 2), executeM("", 1), executeM("", 0), syncM)
-	c.wantPipe("1 2"+strings.Repeat(" D:1", 15)+" C:SELECT 15 C:SELECT 0 C:SELECT 0 Z:I", parse("", scattered), bind("", "", "0"), executeM("", 0), executeM("", 0), executeM("", 7), syncM)
+	c.wantPipe("1 2 D:1 D:1 s D:1 s"+strings.Repeat(" D:1", 12)+" C:SELECT 12 Z:I", parse("", scattered),
+		bind("", "", "0"), executeM("", 2), executeM("", 1), executeM("", 0), syncM)
+	c.wantPipe("1 2"+strings.Repeat(" D:1", 15)+" C:SELECT 15 C:SELECT 0 C:SELECT 0 Z:I", parse("", scattered),
+		bind("", "", "0"), executeM("", 0), executeM("", 0), executeM("", 7), syncM)
 	c.wantPipe("1 2 D:a D:b s Z:I", parse("", "UPDATE t SET v = v RETURNING v"), bind("", ""), executeM("", 2), syncM)
-	c.wantPipe("2 D:a,t D:a,t s 2 D:a,t s D:a,t s D:a,t s Z:I", bind("p", "s", "0"), executeM("p", 2), bind("", "s", "0"), executeM("", 1), executeM("", 1), executeM("p", 1), syncM)
+	c.wantPipe("2 D:a,t D:a,t s 2 D:a,t s D:a,t s D:a,t s Z:I", bind("p", "s", "0"), executeM("p", 2),
+		bind("", "s", "0"), executeM("", 1), executeM("", 1), executeM("p", 1), syncM)
 	c.want("BEGIN", "C:BEGIN Z:T")
 	c.wantPipe("2 D:a,t D:a,t s Z:T", bind("p", "s", "0"), executeM("p", 2), syncM)
 	c.want("SELECT count(*) FROM t", "T D:15 C:SELECT 1 Z:T")

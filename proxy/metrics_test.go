@@ -51,7 +51,8 @@ func TestStatsOfShards(t *testing.T) {
 			t.Errorf("Usage() = %v, want %v in it", got, want)
 		}
 	}
-	k.ask(1, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' AND query LIKE 'SELECT v FROM t%'")
+	k.ask(1, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = current_database() "+
+		"AND state = 'idle in transaction' AND query LIKE 'SELECT v FROM t%'")
 	c.query("SELECT v FROM t WHERE user_id = " + b)
 	if got := k.srv.StatsOf("s2").Errors[cluster.FaultLost].Load(); got != 1 {
 		t.Errorf("s2 has lost %d connections, want 1", got)

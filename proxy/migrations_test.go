@@ -25,7 +25,8 @@ var (
 	}
 	writesBeside = []string{"INSERT INTO g (user_id, n) VALUES (#, 500)", "UPDATE g SET n = 500 WHERE user_id = #", "DELETE FROM g WHERE user_id = #"}
 	othersBeside = []string{
-		"SELECT * FROM g", "SELECT * FROM g ORDER BY user_id", "SELECT to_jsonb(g) FROM g", "SELECT sum(n), count(*) FROM g", "SELECT * FROM g WHERE user_id = #",
+		"SELECT * FROM g", "SELECT * FROM g ORDER BY user_id", "SELECT to_jsonb(g) FROM g", "SELECT sum(n), count(*) FROM g",
+		"SELECT * FROM g WHERE user_id = #",
 		"UPDATE g SET m = m + 1 RETURNING *", "UPDATE r SET id = id + 1", "INSERT INTO g (user_id, n) VALUES (#, 2), (77, 77)",
 	}
 )

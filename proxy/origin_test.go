@@ -21,7 +21,8 @@ func TestAlteredRole(t *testing.T) {
 		reset += "; ALTER ROLE plain IN DATABASE " + db + " RESET ALL; ALTER DATABASE " + db + " RESET ALL"
 	}
 	defer k.pg.Exec(t, "postgres", reset)
-	const ask = "SELECT current_setting('timezone') || '/' || current_setting('work_mem') || '/' || current_setting('statement_timeout') || '/' || (timestamptz '2024-07-01 23:30+00')::date"
+	const ask = "SELECT current_setting('timezone') || '/' || current_setting('work_mem') || '/' || " +
+		"current_setting('statement_timeout') || '/' || (timestamptz '2024-07-01 23:30+00')::date"
 	everywhere := func(c *client, when, want string) {
 		t.Helper()
 		for _, on := range []string{on1, on2, on3} {
@@ -46,7 +47,8 @@ func TestAlteredRole(t *testing.T) {
 	everywhere(first, "first session on new backends", begins("ZONE/4MB/0/2024-07-01"))
 	everywhere(second, "second session on new backends", "Asia/Tokyo/7MB/0/2024-07-02")
 
-	k.pg.Exec(t, "postgres", "ALTER ROLE plain RESET work_mem; ALTER ROLE plain IN DATABASE shard_2 SET work_mem = '9MB'; ALTER DATABASE shard_1 SET statement_timeout = '1min'")
+	k.pg.Exec(t, "postgres",
+		"ALTER ROLE plain RESET work_mem; ALTER ROLE plain IN DATABASE shard_2 SET work_mem = '9MB'; ALTER DATABASE shard_1 SET statement_timeout = '1min'")
 	k.srv.Origins.Outdate()
 	third := k.connectAs("plain")
 	for _, fresh := range []bool{false, true} {
@@ -112,7 +114,8 @@ func TestAlteredRoleBehindConnections(t *testing.T) {
 func TestRoleThatNobodyTellsOf(t *testing.T) {
 	k := newKit(t)
 	defer k.pg.Exec(t, "postgres", "ALTER ROLE plain RESET ALL; ALTER ROLE plain CONNECTION LIMIT -1; ALTER ROLE "+k.super+" RESET ALL")
-	k.pg.Exec(t, "postgres", "ALTER ROLE "+k.super+" SET work_mem = '9MB'; ALTER ROLE plain SET statement_timeout = '1min'; ALTER ROLE plain CONNECTION LIMIT 0")
+	k.pg.Exec(t, "postgres",
+		"ALTER ROLE "+k.super+" SET work_mem = '9MB'; ALTER ROLE plain SET statement_timeout = '1min'; ALTER ROLE plain CONNECTION LIMIT 0")
 	other := k.beside(func(*cluster.Config) {})
 	first := other.connectAs("plain")
 	k.pg.Exec(t, "postgres", "ALTER ROLE plain CONNECTION LIMIT -1")
@@ -138,7 +141,10 @@ func TestLiteralsOfPrepared(t *testing.T) {
 		first.told(parse("s", sql))
 		note := func(c *client) { said = append(said, c.told(bind("", "s"), executeM("", 0))) }
 		note(first)
-		for _, change := range []string{"SET timezone = 'Asia/Tokyo'", "SET datestyle = 'ISO, DMY'", "BEGIN; SET LOCAL timezone = 'Asia/Dubai'", "ROLLBACK", "RESET timezone", "SET search_path = pg_catalog"} {
+		for _, change := range []string{
+			"SET timezone = 'Asia/Tokyo'", "SET datestyle = 'ISO, DMY'", "BEGIN; SET LOCAL timezone = 'Asia/Dubai'",
+			"ROLLBACK", "RESET timezone", "SET search_path = pg_catalog",
+		} {
 			first.query(change)
 			if change != "BEGIN; SET LOCAL timezone = 'Asia/Dubai'" && change != "ROLLBACK" {
 				fresh()
@@ -176,8 +182,10 @@ func TestReportedParameters(t *testing.T) {
 	story := func(c *client, fresh func()) (lines []string) {
 		defer c.bye()
 		for _, sql := range []string{
-			"SET search_path = pg_catalog", "SET default_transaction_read_only = on", "SET default_transaction_read_only = off", "SET DateStyle = 'SQL, DMY'", "BEGIN", "SET search_path = public, pg_temp",
-			"SET IntervalStyle = sql_standard", "ROLLBACK", "SELECT set_config('search_path', 'a', false)", "RESET search_path", "SELECT 1", "RESET ALL", "DISCARD ALL",
+			"SET search_path = pg_catalog", "SET default_transaction_read_only = on", "SET default_transaction_read_only = off",
+			"SET DateStyle = 'SQL, DMY'", "BEGIN", "SET search_path = public, pg_temp",
+			"SET IntervalStyle = sql_standard", "ROLLBACK", "SELECT set_config('search_path', 'a', false)",
+			"RESET search_path", "SELECT 1", "RESET ALL", "DISCARD ALL",
 		} {
 			c.send(&pgproto3.Query{String: sql})
 			_ = c.conn.SetReadDeadline(time.Now().Add(patience))
@@ -209,7 +217,10 @@ func TestReportedParameters(t *testing.T) {
 		nil,
 		{"options", "-c search_path=pg_catalog -c DateStyle=German"},
 		{"TimeZone", "Asia/Tokyo"},
-		{"options", "-c search_path=a -c DateStyle=German -c statement_timeout=1000 -c client_encoding=SQL_ASCII", "search_path", "b", "DateStyle", "SQL, MDY", "statement_timeout", "2000", "client_encoding", "UTF8"},
+		{
+			"options", "-c search_path=a -c DateStyle=German -c statement_timeout=1000 -c client_encoding=SQL_ASCII",
+			"search_path", "b", "DateStyle", "SQL, MDY", "statement_timeout", "2000", "client_encoding", "UTF8",
+		},
 	} {
 		proxied, direct := k.connect(options...), k.direct(options...)
 		if got, want := greeting(proxied), greeting(direct); got != want {

@@ -39,7 +39,8 @@ func newFamily(t *testing.T) *family {
 	c := k.connect()
 	c.does("CREATE TABLE posts (user_id int NOT NULL, id int PRIMARY KEY)")
 	c.does("CREATE TABLE likes (user_id int, post_id int REFERENCES posts ON DELETE CASCADE, PRIMARY KEY (user_id, post_id))")
-	c.does(fmt.Sprintf("INSERT INTO posts SELECT (ARRAY[%d, %d, %d])[1 + i %% 3], i FROM generate_series(1, %d) i", f.user(0), f.user(1), f.user(2), familyPosts))
+	c.does(fmt.Sprintf("INSERT INTO posts SELECT (ARRAY[%d, %d, %d])[1 + i %% 3], i FROM generate_series(1, %d) i",
+		f.user(0), f.user(1), f.user(2), familyPosts))
 	return f
 }
 
@@ -139,7 +140,8 @@ func fate(answer string) string {
 // client was told, and no like is left without its post.
 func TestOrphans(t *testing.T) {
 	f := newFamily(t)
-	f.connect().does(fmt.Sprintf("INSERT INTO likes SELECT (ARRAY[%d, %d, %d])[1 + (i + n) %% 3], i FROM generate_series(1, %d) i, generate_series(1, 2) n", f.user(0), f.user(1), f.user(2), familyLiked))
+	f.connect().does(fmt.Sprintf("INSERT INTO likes SELECT (ARRAY[%d, %d, %d])[1 + (i + n) %% 3], i FROM generate_series(1, %d) i, generate_series(1, 2) n",
+		f.user(0), f.user(1), f.user(2), familyLiked))
 	f.eachStep("delete", func(at *familyCase) {
 		c := f.connect()
 		defer c.bye()

@@ -49,7 +49,8 @@ func TestPoliciesByMembership(t *testing.T) {
 		"user_id IN (SELECT b.user_id FROM members a JOIN members b USING (team) WHERE a.user_id = me())",
 	} {
 		same("ALTER POLICY tested ON tasks USING (" + condition + ")")
-		same("SELECT qual, pg_get_expr(polqual, polrelid), pg_get_expr(polqual, polrelid, true) FROM pg_policies JOIN pg_policy ON polname = policyname ORDER BY polname")
+		same("SELECT qual, pg_get_expr(polqual, polrelid), pg_get_expr(polqual, polrelid, true) FROM pg_policies " +
+			"JOIN pg_policy ON polname = policyname ORDER BY polname")
 		same("SELECT count(*) FROM tasks")
 		same("SET app.me = " + strconv.Itoa(i%5+1) + "; SET ROLE plain")
 		same("SELECT id FROM tasks ORDER BY id")

@@ -44,7 +44,8 @@ func TestOrderOfAnswers(t *testing.T) {
 	c.wantPipe("1 2 1 D:1 C:SELECT 1 Z:I", parse("b", one), bind("", "b"), parse("c", one), executeM("", 0), syncM)
 	c.wantPipe("2 1 T Z:I", bind("", "b"), parse("d", one), describeP(""), syncM)
 	c.wantPipe("2 1 3 Z:I", bind("", "b"), parse("e", one), closeP(""), syncM)
-	c.wantPipe("1 1 t T 1 t n 2 C:SET Z:I", parse("f", one), parse("g", one), describeS("g"), parse("h", "SET work_mem = '5MB'"), describeS("h"), bind("", "h"), executeM("", 0), syncM)
+	c.wantPipe("1 1 t T 1 t n 2 C:SET Z:I", parse("f", one), parse("g", one), describeS("g"),
+		parse("h", "SET work_mem = '5MB'"), describeS("h"), bind("", "h"), executeM("", 0), syncM)
 	c.wantPipe("1 I Z:I"[:0]+"1 2 I Z:I", parse("", ""), bind("", ""), executeM("", 0), syncM)
 	// A statement that fails to parse keeps what comes behind it from running.
 	c.wantPipe("2 E:42703 Z:I", bind("", "b"), parse("x", "SELECT nothing FROM t"), executeM("", 0), syncM)
@@ -209,7 +210,8 @@ func TestForeignMessagesInCopy(t *testing.T) {
 	}
 	c := k.connect()
 	key := itoa(k.keyOn(0, 0))
-	c.send(&pgproto3.Query{String: "COPY t FROM STDIN"}, flushM, syncM, &pgproto3.CopyData{Data: []byte(key + "\tx\n")}, flushM, &pgproto3.CopyDone{}, &pgproto3.CopyDone{})
+	c.send(&pgproto3.Query{String: "COPY t FROM STDIN"}, flushM, syncM, &pgproto3.CopyData{Data: []byte(key + "\tx\n")},
+		flushM, &pgproto3.CopyDone{}, &pgproto3.CopyDone{})
 	if got := c.answer("Z"); got != "G C:COPY 1 Z:I" {
 		t.Errorf(`answer("Z") = %s, want G C:COPY 1 Z:I`, got)
 	}
@@ -254,7 +256,8 @@ func TestEvictedStatementComesBack(t *testing.T) {
 	}
 	// Within the limit, statements come and go in one pipeline.
 	c.wantPipe("1 2 D:4 C:SELECT 1 2 D:1 C:SELECT 1 1 2 D:5 C:SELECT 1 2 D:2 C:SELECT 1 2 D:4 C:SELECT 1 Z:I",
-		join(one("d", 4), []pgproto3.FrontendMessage{bind("", "a"), executeM("", 0)}, one("e", 5), []pgproto3.FrontendMessage{bind("", "b"), executeM("", 0), bind("", "d"), executeM("", 0)})...)
+		join(one("d", 4), []pgproto3.FrontendMessage{bind("", "a"), executeM("", 0)}, one("e", 5),
+			[]pgproto3.FrontendMessage{bind("", "b"), executeM("", 0), bind("", "d"), executeM("", 0)})...)
 }
 
 // TestUnnamedStatementBehindAnError: after the server has ignored a Parse, Bind does not run the backend's earlier unnamed statement.
@@ -268,7 +271,8 @@ func TestUnnamedStatementBehindAnError(t *testing.T) {
 	c.wantPipe("1 2 C:INSERT 0 1 Z:I", join(run(insertT, b, "mine"))...)
 	d.wantPipe("1 2 D:of another client C:SELECT 1 Z:I", join(run("SELECT 'of another client' FROM t WHERE user_id = $1", b))...)
 	c.wantPipe("1 2 C:SELECT 0 Z:I", join(run("SELECT v FROM t WHERE user_id = $1", a))...)
-	c.wantPipe("1 2 E:22012 Z:I", parse("bad", "SELECT 1/(user_id - user_id) FROM t WHERE user_id = $1"), bind("", "bad", b), executeM("", 0), bind("", "", b), executeM("", 0), syncM)
+	c.wantPipe("1 2 E:22012 Z:I", parse("bad", "SELECT 1/(user_id - user_id) FROM t WHERE user_id = $1"),
+		bind("", "bad", b), executeM("", 0), bind("", "", b), executeM("", 0), syncM)
 	c.wantPipe("2 D:mine C:SELECT 1 Z:I", bind("", "", b), executeM("", 0), syncM)
 }
 
@@ -455,7 +459,9 @@ func TestPrepareTransactionEndsIt(t *testing.T) {
 // TestUnnamedPortalGivesWay: a new unnamed portal ends the one before, wherever that is, so that its table can be altered.
 func TestUnnamedPortalGivesWay(t *testing.T) {
 	k := newKit(t)
-	for _, sql := range []string{"SELECT * FROM t", "SELECT * FROM t ORDER BY v", "SELECT count(*) FROM t", "SELECT * FROM t WHERE user_id = 1", "SELECT * FROM r"} {
+	for _, sql := range []string{
+		"SELECT * FROM t", "SELECT * FROM t ORDER BY v", "SELECT count(*) FROM t", "SELECT * FROM t WHERE user_id = 1", "SELECT * FROM r",
+	} {
 		c := k.connect()
 		c.want("BEGIN", "C:BEGIN Z:T")
 		if got := c.roundTrip(join(run(sql))...); !strings.HasSuffix(got, "Z:T") {

@@ -11,7 +11,8 @@ import (
 	"shardproxy/topology"
 )
 
-// TestRememberedHomeInTransaction inserts a row in a transaction, by the shard that the proxy remembers for its parent. Another proxy has changed the parent before.
+// TestRememberedHomeInTransaction inserts a row in a transaction, by the shard that the proxy remembers for its parent.
+// Another proxy has changed the parent before.
 func TestRememberedHomeInTransaction(t *testing.T) {
 	k := placing(t)
 	c := k.connect()
@@ -65,7 +66,8 @@ func TestRememberedHomeWithTrigger(t *testing.T) {
 	c := k.connect()
 	c.does("CREATE TABLE projects (id int PRIMARY KEY, user_id int NOT NULL, name text)")
 	c.does("CREATE TABLE tracks (name text NOT NULL, project int NOT NULL REFERENCES projects ON DELETE CASCADE)")
-	c.does("CREATE FUNCTION named() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.name := (SELECT name FROM projects WHERE id = NEW.project); RETURN NEW; END'")
+	c.does("CREATE FUNCTION named() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.name := (SELECT name FROM projects WHERE id = NEW.project); " +
+		"RETURN NEW; END'")
 	c.does("CREATE TRIGGER named BEFORE INSERT ON tracks FOR EACH ROW EXECUTE FUNCTION named()")
 	c.does("INSERT INTO projects VALUES (1, " + itoa(k.keyOn(0, 0)) + ", 'a')")
 	c.does("INSERT INTO tracks (project) VALUES (1)")
@@ -94,7 +96,8 @@ func TestFenceOfChildren(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
-	k.ask(1, "SET session_replication_role = replica; INSERT INTO projects VALUES (1, "+from+"); INSERT INTO tracks VALUES (1, 1); INSERT INTO plays VALUES (1, 1); SELECT 1")
+	k.ask(1, "SET session_replication_role = replica; INSERT INTO projects VALUES (1, "+from+"); INSERT INTO tracks VALUES (1, 1); "+
+		"INSERT INTO plays VALUES (1, 1); SELECT 1")
 
 	c.does("SET shardproxy.shard = 's2'")
 	c.fails("INSERT INTO tracks VALUES (3, 1)", "40001") // as without the copy

@@ -49,7 +49,8 @@ func TestFeedTogether(t *testing.T) {
 func TestFeedExtended(t *testing.T) {
 	k := filled(t, 5)
 	c := k.connect()
-	c.wantPipe("1 t T Z:I", parse("f", "INSERT INTO t SELECT $1 + row_number() OVER (ORDER BY user_id), $2 FROM t WHERE v = $3 RETURNING v, user_id"), describeS("f"), syncM)
+	c.wantPipe("1 t T Z:I", parse("f", "INSERT INTO t SELECT $1 + row_number() OVER (ORDER BY user_id), $2 FROM t WHERE v = $3 RETURNING v, user_id"),
+		describeS("f"), syncM)
 	c.wantPipe("2 T D:x,2000001 D:x,2000002 D:x,2000003 C:INSERT 0 3 Z:I", bind("", "f", "2000000", "x", "b"), describeP(""), executeM("", 0), syncM)
 	c.wantPipe("2 C:INSERT 0 0 2 D:,3000001 D:,3000002 D:,3000003 C:INSERT 0 3 Z:I",
 		bind("", "f", "2000000", "x", "nothing"), executeM("", 0), bind("", "f", "3000000", "", "x"), executeM("", 0), syncM)
@@ -67,7 +68,8 @@ func TestFeedMoves(t *testing.T) {
 	c := k.connect()
 	moves()
 	c.want("DELETE FROM t WHERE user_id = "+keys[1], "C:DELETE 1 Z:I")
-	c.want("INSERT INTO t SELECT user_id + "+keys[1]+" - "+keys[2]+", v || '!' FROM t WHERE user_id = "+keys[2]+" RETURNING user_id", "T D:"+keys[1]+" C:INSERT 0 1 Z:I")
+	c.want("INSERT INTO t SELECT user_id + "+keys[1]+" - "+keys[2]+", v || '!' FROM t WHERE user_id = "+keys[2]+" RETURNING user_id",
+		"T D:"+keys[1]+" C:INSERT 0 1 Z:I")
 	k.rowsAre(1, "new!", "old")
 	c.want("INSERT INTO r SELECT count(*), string_agg(v, ',' ORDER BY v) FROM t", "C:INSERT 0 1 Z:I")
 	c.want("INSERT INTO r SELECT row_number() OVER (), v FROM t WHERE v = 'new'", "C:INSERT 0 2 Z:I")

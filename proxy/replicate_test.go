@@ -22,7 +22,8 @@ func TestReplay(t *testing.T) {
 	c.want("INSERT INTO v (id) VALUES (1), (2), (3) RETURNING id", "T D:1 D:2 D:3 C:INSERT 0 3 Z:I")
 	alike(3)
 	c.wantPipe("1 2 D:4,x C:INSERT 0 1 1 2 C:UPDATE 4 1 2 D:4 C:SELECT 1 Z:I", join(
-		run("INSERT INTO v (id, t) VALUES ($1, $2) RETURNING id, t", "4", "x"), run("UPDATE v SET r = random() + $1", "1"), run("SELECT count(*) FROM v WHERE r >= 1"))...)
+		run("INSERT INTO v (id, t) VALUES ($1, $2) RETURNING id, t", "4", "x"), run("UPDATE v SET r = random() + $1", "1"),
+		run("SELECT count(*) FROM v WHERE r >= 1"))...)
 	alike(4)
 	c.want("PREPARE p AS INSERT INTO v (id) VALUES ($1)", "C:PREPARE Z:I")
 	c.want("EXECUTE p (5)", "C:INSERT 0 1 Z:I")

@@ -13,7 +13,8 @@ CREATE TABLE by_trigger (user_id bigint, v text); CREATE TRIGGER enter BEFORE IN
 CREATE TABLE by_local (user_id bigint, v text); CREATE TRIGGER enter BEFORE INSERT ON by_local FOR EACH ROW EXECUTE FUNCTION enter_local();
 CREATE TABLE by_deferred (user_id bigint);
 CREATE CONSTRAINT TRIGGER enter AFTER INSERT ON by_deferred INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION enter_set();
-CREATE TABLE by_cascade (user_id bigint REFERENCES t ON DELETE CASCADE); CREATE TRIGGER enter AFTER DELETE ON by_cascade FOR EACH ROW EXECUTE FUNCTION enter_set();
+CREATE TABLE by_cascade (user_id bigint REFERENCES t ON DELETE CASCADE); ` +
+	`CREATE TRIGGER enter AFTER DELETE ON by_cascade FOR EACH ROW EXECUTE FUNCTION enter_set();
 CREATE TABLE by_default (user_id bigint, v text DEFAULT set_config('app.org', '7', false));
 CREATE TABLE by_check (user_id bigint CHECK (set_config('app.org', '7', false) <> ''));
 CREATE VIEW by_view AS SELECT set_config('app.org', '7', false);

@@ -36,7 +36,8 @@ func TestRestingKeepsState(t *testing.T) {
 	c := k.connect("application_name", "sleeper", "timezone", "Asia/Tokyo")
 	key := itoa(k.keyOn(1, 0))
 	for _, sql := range []string{
-		"INSERT INTO t VALUES (" + key + ", 'a')", "CREATE SEQUENCE numbers START 7", "SELECT nextval('numbers')", "SET work_mem = '7MB'", "SET timezone = 'UTC'",
+		"INSERT INTO t VALUES (" + key + ", 'a')", "CREATE SEQUENCE numbers START 7", "SELECT nextval('numbers')",
+		"SET work_mem = '7MB'", "SET timezone = 'UTC'",
 		"SET client_min_messages = error", "SET shardproxy.read = 'primary'", "PREPARE p AS SELECT v FROM t WHERE user_id = $1",
 	} {
 		c.does(sql)
@@ -92,7 +93,8 @@ func TestRestingUnderTLS(t *testing.T) {
 	}
 	key, _ := x509.MarshalPKCS8PrivateKey(private)
 	file := filepath.Join(t.TempDir(), "server.pem")
-	if err := os.WriteFile(file, slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), 0o600); err != nil {
+	if err := os.WriteFile(file, slices.Concat(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
+		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	secure, err := wire.LoadServerTLS(wire.ServerTLSFiles{Cert: file, Key: file})
@@ -109,7 +111,8 @@ func TestRestingUnderTLS(t *testing.T) {
 		for _, size := range []int{1, 100_000, 1} {
 			k.resting(1 + i)
 			text := strings.Repeat("x", size)
-			if result := conn.ExecParams(t.Context(), "SELECT $1::text", [][]byte{[]byte(text)}, nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][0]) != text {
+			if result := conn.ExecParams(t.Context(), "SELECT $1::text", [][]byte{[]byte(text)}, nil, nil, nil).Read(); result.Err != nil ||
+				string(result.Rows[0][0]) != text {
 				t.Fatalf("%s: a text of %d bytes has not come back: %v", negotiation, size, result.Err)
 			}
 		}

@@ -12,7 +12,8 @@ import (
 
 const eventsSchema = `CREATE TABLE hits (user_id bigint NOT NULL, page int, ms int, note text COLLATE "und-x-icu", raw bytea);
 CREATE TABLE pages (id int NOT NULL, user_id bigint NOT NULL, topic int);
-INSERT INTO hits SELECT i % 103, nullif(i % 50, 7), i % 97, (ARRAY['a"b', 'B,c', E'\\.', E'x\ny', '', NULL])[i % 6 + 1], CASE WHEN i % 3 > 0 THEN int4send(i % 300) END
+INSERT INTO hits SELECT i % 103, nullif(i % 50, 7), i % 97, (ARRAY['a"b', 'B,c', E'\\.', E'x\ny', '', NULL])[i % 6 + 1], ` +
+	`CASE WHEN i % 3 > 0 THEN int4send(i % 300) END
 	FROM generate_series(1, 1500) i;
 INSERT INTO pages SELECT i, i % 30, i % 10 FROM generate_series(0, 59) i;
 INSERT INTO r SELECT i, 'r' FROM generate_series(1, 9) i;
@@ -179,7 +180,8 @@ func TestInsertOfManyRows(t *testing.T) {
 		"INSERT INTO t SELECT ms, 'v' FROM hits ORDER BY ms LIMIT 900 ON CONFLICT (user_id) DO UPDATE SET v = 'w'",
 		"INSERT INTO t SELECT ms, 'v' FROM hits ON CONFLICT DO NOTHING",
 		"CREATE TABLE firsts (user_id bigint NOT NULL, had int)",
-		"CREATE FUNCTION had() RETURNS trigger LANGUAGE plpgsql STABLE AS 'BEGIN new.had := (SELECT count(*) FROM firsts WHERE user_id = new.user_id); RETURN new; END'",
+		"CREATE FUNCTION had() RETURNS trigger LANGUAGE plpgsql STABLE AS 'BEGIN new.had := (SELECT count(*) FROM firsts WHERE user_id = new.user_id); " +
+			"RETURN new; END'",
 		"CREATE TRIGGER had BEFORE INSERT ON firsts FOR EACH ROW EXECUTE FUNCTION had()",
 		"INSERT INTO firsts SELECT ms FROM hits WHERE ms IS NOT NULL",
 		"SELECT max(had) FROM firsts",

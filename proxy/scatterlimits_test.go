@@ -34,7 +34,8 @@ func TestMaxShards(t *testing.T) {
 	}
 	c := k.connectAs("narrow")
 	for _, sql := range []string{
-		"SELECT * FROM t", "DELETE FROM t", "COPY t TO STDOUT", "UPDATE t SET user_id = user_id + 100", "INSERT INTO t SELECT user_id + 100, v FROM t", "SELECT a.v FROM t a JOIN t b ON a.v = b.v", "EXECUTE p",
+		"SELECT * FROM t", "DELETE FROM t", "COPY t TO STDOUT", "UPDATE t SET user_id = user_id + 100",
+		"INSERT INTO t SELECT user_id + 100, v FROM t", "SELECT a.v FROM t a JOIN t b ON a.v = b.v", "EXECUTE p",
 		"INSERT INTO t VALUES (" + itoa(k.keyOn(0, 7)) + ", 'x'), (" + itoa(k.keyOn(1, 7)) + ", 'x')",
 	} {
 		if sql == "EXECUTE p" {
@@ -46,7 +47,8 @@ func TestMaxShards(t *testing.T) {
 	wide := k.connectAs("wide")
 	wide.want("SELECT string_agg(v, '') FROM t", "T E:53200 Z:I")
 	wide.want("SELECT v FROM t ORDER BY v LIMIT 1", "T D:a C:SELECT 1 Z:I")
-	if lines, err := k.srv.Explain("SELECT * FROM t"); err != nil || !strings.Contains(strings.Join(lines, "|"), "|Refused: this statement goes to 3 shards, and may go to 2|") {
+	if lines, err := k.srv.Explain("SELECT * FROM t"); err != nil ||
+		!strings.Contains(strings.Join(lines, "|"), "|Refused: this statement goes to 3 shards, and may go to 2|") {
 		t.Errorf("Explain() = %q, %v, want a refusal: 3 shards, and may go to 2", lines, err)
 	}
 	k.atRest()

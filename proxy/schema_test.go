@@ -47,8 +47,10 @@ func TestSchemaFollowsChanges(t *testing.T) {
 			c.query("CREATE TABLE first (user_id bigint)")
 			wholes := k.srv.Schema.Wholes.Load()
 			for _, sql := range []string{
-				"CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE)", "CREATE UNIQUE INDEX ON first (user_id)", "ALTER TABLE u ADD COLUMN more int UNIQUE", "DROP TABLE u",
-				"BEGIN; CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE); CREATE TABLE o (user_id bigint, id int UNIQUE); SELECT FROM u; DROP TABLE u; COMMIT",
+				"CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE)", "CREATE UNIQUE INDEX ON first (user_id)",
+				"ALTER TABLE u ADD COLUMN more int UNIQUE", "DROP TABLE u",
+				"BEGIN; CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE); " +
+					"CREATE TABLE o (user_id bigint, id int UNIQUE); SELECT FROM u; DROP TABLE u; COMMIT",
 			} {
 				if answer := c.query(sql); strings.Contains(answer, "E:") {
 					t.Errorf("%s: %s, want an answer that has no error", sql, answer)
@@ -62,11 +64,14 @@ func TestSchemaFollowsChanges(t *testing.T) {
 				}
 			}
 			for _, sql := range []string{
-				"BEGIN; CREATE FUNCTION f() RETURNS int LANGUAGE sql STABLE AS 'SELECT 1'; COMMIT; BEGIN; CREATE TABLE z (id int); COMMIT; CREATE TABLE y (id int)",
+				"BEGIN; CREATE FUNCTION f() RETURNS int LANGUAGE sql STABLE AS 'SELECT 1'; COMMIT; BEGIN; " +
+					"CREATE TABLE z (id int); COMMIT; CREATE TABLE y (id int)",
 				"CREATE TABLE a (user_id bigint, name text)", "CREATE INDEX ON a (name)", "ALTER TABLE a ADD COLUMN note varchar(5) DEFAULT 'x'",
 				"CREATE VIEW v AS SELECT name FROM a", "ALTER TABLE a RENAME COLUMN name TO title", "CREATE TABLE b AS SELECT 1 AS user_id", "DROP TABLE b",
-				"BEGIN; CREATE TABLE c (id int); SAVEPOINT s; CREATE TABLE d (id int); DROP TABLE a CASCADE; ROLLBACK TO s; ALTER TABLE c ADD note text; COMMIT",
-				"BEGIN ISOLATION LEVEL REPEATABLE READ; ALTER TABLE c DROP COLUMN note; COMMIT", "BEGIN; DROP TABLE c; ROLLBACK", "ALTER TABLE c RENAME TO e", "DROP TABLE a CASCADE",
+				"BEGIN; CREATE TABLE c (id int); SAVEPOINT s; CREATE TABLE d (id int); DROP TABLE a CASCADE; " +
+					"ROLLBACK TO s; ALTER TABLE c ADD note text; COMMIT",
+				"BEGIN ISOLATION LEVEL REPEATABLE READ; ALTER TABLE c DROP COLUMN note; COMMIT",
+				"BEGIN; DROP TABLE c; ROLLBACK", "ALTER TABLE c RENAME TO e", "DROP TABLE a CASCADE",
 			} {
 				if answer := c.query(sql); strings.Contains(answer, "E:") {
 					t.Errorf("%s: %s, want an answer that has no error", sql, answer)

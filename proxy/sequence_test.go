@@ -31,7 +31,8 @@ func TestSequenceIsShared(t *testing.T) {
 					got = c.query("INSERT INTO numbered (v) VALUES ('a'), ('b')")
 				} else {
 					want = "1 2 " + want
-					got = c.roundTrip(parse("", "INSERT INTO numbered (v) VALUES ($1), ($2)"), &pgproto3.Bind{Parameters: [][]byte{[]byte("a"), []byte("b")}}, &pgproto3.Execute{}, &pgproto3.Sync{})
+					got = c.roundTrip(parse("", "INSERT INTO numbered (v) VALUES ($1), ($2)"),
+						&pgproto3.Bind{Parameters: [][]byte{[]byte("a"), []byte("b")}}, &pgproto3.Execute{}, &pgproto3.Sync{})
 				}
 				if got != want {
 					t.Errorf("%s, want %s", got, want)
@@ -48,7 +49,9 @@ func TestSequenceIsShared(t *testing.T) {
 		for _, n := range k.ask(shard, "SELECT n FROM numbered") {
 			numbers[n] = true
 		}
-		if wrong := k.ask(shard, fmt.Sprintf("SELECT user_id FROM numbered WHERE floor((hashint8extended(user_id, 8816678312871386365)::numeric + 9223372036854775808) * %d / 18446744073709551616) <> %d", kitShards, shard)); len(wrong) > 0 {
+		if wrong := k.ask(shard,
+			fmt.Sprintf("SELECT user_id FROM numbered WHERE floor((hashint8extended(user_id, "+
+				"8816678312871386365)::numeric + 9223372036854775808) * %d / 18446744073709551616) <> %d", kitShards, shard)); len(wrong) > 0 {
 			t.Errorf("shard %d has rows of others: %v", shard, wrong)
 		}
 	}

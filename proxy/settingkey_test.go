@@ -80,7 +80,8 @@ func TestPolicyKeysDependOnTheRole(t *testing.T) {
 	same("CREATE POLICY mine ON todos USING (user_id = other.me())")
 	same("SELECT visible()")
 
-	request := join(run("BEGIN"), run("SELECT set_config($1, $2, true)", "role", "plain"), run("UPDATE all_todos SET n = n + 1"), run("COMMIT"), run("SHOW role"))
+	request := join(run("BEGIN"), run("SELECT set_config($1, $2, true)", "role", "plain"), run("UPDATE all_todos SET n = n + 1"),
+		run("COMMIT"), run("SHOW role"))
 	c.wantPipe(plain.roundTrip(request...), request...)
 
 	same("SET ROLE plain")

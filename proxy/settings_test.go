@@ -325,7 +325,9 @@ func TestLocksOfBoundSessions(t *testing.T) {
 	k := newKit(t)
 	key := itoa(k.keyOn(1, 0))
 	k.connect().want("INSERT INTO t VALUES ("+key+", 'x')", "C:INSERT 0 1 Z:I")
-	for _, lock := range []string{"SELECT pg_advisory_lock(5)", "SELECT pg_advisory_lock(user_id - user_id + 5), pg_try_advisory_xact_lock(6) FROM t WHERE user_id = " + key} {
+	for _, lock := range []string{
+		"SELECT pg_advisory_lock(5)", "SELECT pg_advisory_lock(user_id - user_id + 5), pg_try_advisory_xact_lock(6) FROM t WHERE user_id = " + key,
+	} {
 		c, other := k.connect(), k.connect()
 		c.want("SET shardproxy.shard = 's2'", "C:SET Z:I")
 		if got := c.query(lock); !strings.HasSuffix(got, "C:SELECT 1 Z:I") {

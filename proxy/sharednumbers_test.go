@@ -48,7 +48,8 @@ func number(n any) string { return fmt.Sprintf("T D:%v C:SELECT 1 Z:I", n) }
 // TestNumbersShareAStatement: sessions that wait get their numbers from one statement, also those of different sequences.
 func TestNumbersShareAStatement(t *testing.T) {
 	k := newKit(t)
-	k.connect().does("CREATE TABLE a (user_id int, id serial); CREATE TABLE b (user_id int, id int GENERATED ALWAYS AS IDENTITY); CREATE SEQUENCE c CACHE 10; CREATE SEQUENCE ahead")
+	k.connect().does("CREATE TABLE a (user_id int, id serial); CREATE TABLE b (user_id int, id int GENERATED ALWAYS AS IDENTITY); " +
+		"CREATE SEQUENCE c CACHE 10; CREATE SEQUENCE ahead")
 	var queries, want []string
 	for i := 1; i <= 5; i++ {
 		queries = append(queries, "INSERT INTO a VALUES (1) RETURNING id", "INSERT INTO b VALUES (2), (2) RETURNING id", "SELECT nextval('c')")
@@ -63,8 +64,10 @@ func TestNumbersShareAStatement(t *testing.T) {
 // TestNumbersBesideErrors: a sequence that fails costs the other sessions of its statement no number.
 func TestNumbersBesideErrors(t *testing.T) {
 	k := newKit(t)
-	k.connect().does(`CREATE SEQUENCE good; CREATE SEQUENCE short MAXVALUE 2; CREATE SEQUENCE round MAXVALUE 2 CYCLE; CREATE SEQUENCE closed; CREATE SEQUENCE updated;
-		CREATE SEQUENCE gone; CREATE SEQUENCE swapped; CREATE SEQUENCE ahead; GRANT USAGE ON ahead, good, short, round TO plain; GRANT UPDATE ON updated TO plain`)
+	k.connect().does(`CREATE SEQUENCE good; CREATE SEQUENCE short MAXVALUE 2; CREATE SEQUENCE round MAXVALUE 2 CYCLE; ` +
+		`CREATE SEQUENCE closed; CREATE SEQUENCE updated;
+		CREATE SEQUENCE gone; CREATE SEQUENCE swapped; CREATE SEQUENCE ahead; GRANT USAGE ON ahead, good, short, round TO plain; ` +
+		`GRANT UPDATE ON updated TO plain`)
 	k.ask(0, "DROP SEQUENCE gone, swapped; CREATE TABLE swapped ()") // the proxy does not know
 	next := func(names ...string) (queries []string) {
 		for _, name := range names {

@@ -28,7 +28,8 @@ func newBoard(t *testing.T) *kit {
 
 // likedPosts counts the likes of one user that differ from their post, or lack it. It reads the likes first, and then finds the posts by their entries.
 func (k *kit) likedPosts() string {
-	return fmt.Sprintf("SELECT count(*) FILTER (WHERE l.n IS DISTINCT FROM p.n) FROM likes l LEFT JOIN posts p ON p.id = l.post_id WHERE l.user_id = %d", k.keyOn(0, 1))
+	return fmt.Sprintf("SELECT count(*) FILTER (WHERE l.n IS DISTINCT FROM p.n) FROM likes l LEFT JOIN posts p ON p.id = l.post_id WHERE l.user_id = %d",
+		k.keyOn(0, 1))
 }
 
 func changeBoth(post int) string {
@@ -84,7 +85,8 @@ func TestJoinsUnderWrites(t *testing.T) {
 			for id := post; !done.Load(); {
 				sql := changeBoth(id)
 				if random.IntN(2) == 0 {
-					sql = deleteBoth(id) + fmt.Sprintf("; INSERT INTO posts VALUES (%d, %d); INSERT INTO likes VALUES (%d, %[1]d)", id+kitShards, k.keyOn(post-1, 0), k.keyOn(0, 1))
+					sql = deleteBoth(id) + fmt.Sprintf("; INSERT INTO posts VALUES (%d, %d); INSERT INTO likes VALUES (%d, %[1]d)",
+						id+kitShards, k.keyOn(post-1, 0), k.keyOn(0, 1))
 					id += kitShards
 				}
 				if got := c.query(sql); strings.Contains(got, "E:") {
@@ -98,7 +100,8 @@ func TestJoinsUnderWrites(t *testing.T) {
 	counter.does(fmt.Sprintf("INSERT INTO t VALUES (%d, '0')", k.keyOn(1, 0)))
 	wg.Go(func() {
 		for !done.Load() {
-			if got := counter.query(fmt.Sprintf("UPDATE r SET v = v::int + 1; UPDATE t SET v = v::int + 1 WHERE user_id = %d", k.keyOn(1, 0))); strings.Contains(got, "E:") {
+			if got := counter.query(fmt.Sprintf("UPDATE r SET v = v::int + 1; UPDATE t SET v = v::int + 1 WHERE user_id = %d",
+				k.keyOn(1, 0))); strings.Contains(got, "E:") {
 				t.Errorf("a write of a reference table and a sharded one = %s, want success", got)
 				return
 			}

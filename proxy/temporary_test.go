@@ -13,7 +13,8 @@ import (
 // leftOver tells how many relations the shards still have in schemas of temporary objects.
 func (k *kit) leftOver() (n int) {
 	for shard := range kitShards {
-		n += k.count(shard, "SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname ~ '^pg_temp' AND relkind IN ('r', 'S', 'v')")
+		n += k.count(shard,
+			"SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname ~ '^pg_temp' AND relkind IN ('r', 'S', 'v')")
 	}
 	return n
 }
@@ -75,8 +76,8 @@ func TestTemporaryTableInPipeline(t *testing.T) {
 	k.atRest()
 }
 
-// TestTemporaryTableIsLost holds that a session ends with the backend that had its temporary tables, as with a server that restarts. A transaction that has made
-// them itself can be run again.
+// TestTemporaryTableIsLost holds that a session ends with the backend that had its temporary tables, as with a server
+// that restarts. A transaction that has made them itself can be run again.
 func TestTemporaryTableIsLost(t *testing.T) {
 	k := newKit(t)
 	cut := func() {

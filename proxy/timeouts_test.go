@@ -15,7 +15,8 @@ import (
 func TestTimeouts(t *testing.T) {
 	const short = 200 * time.Millisecond
 	k := newKit(t, func(c *cluster.Config) { c.Users["app"].Timeouts.IdleTransaction = time.Hour })
-	limit := func(all cluster.Timeouts) { k.relimit(func(l *cluster.Live) { l.Timeouts = all }) } // only while it is to be exceeded: a busy machine exceeds it too
+	// only while it is to be exceeded: a busy machine exceeds it too
+	limit := func(all cluster.Timeouts) { k.relimit(func(l *cluster.Live) { l.Timeouts = all }) }
 	c := k.connect()
 	sleeps := func(want string, messages ...pgproto3.FrontendMessage) {
 		t.Helper()

@@ -76,7 +76,9 @@ func TestTracesOfCallers(t *testing.T) {
 	c.query("INSERT INTO t VALUES (" + a + ", 'secret'); " + calledBy(1, "01"))
 	c.query(calledBy(2, "01") + " SELECT v FROM t WHERE v <> 'secret' ORDER BY v")
 	c.roundTrip(join(run("SELECT v::int FROM t WHERE user_id = $1 AND v = $2 "+calledBy(3, "01"), a, "secret"))...)
-	c.roundTrip(join([]pgproto3.FrontendMessage{parse("named", "SELECT v FROM t WHERE user_id = $1 "+calledBy(4, "01")), bind("", "named", b), executeM("", 0)})...)
+	c.roundTrip(join([]pgproto3.FrontendMessage{
+		parse("named", "SELECT v FROM t WHERE user_id = $1 "+calledBy(4, "01")), bind("", "named", b), executeM("", 0),
+	})...)
 	c.roundTrip(join([]pgproto3.FrontendMessage{bind("", "named", a), executeM("", 0)})...) // its comment is of the earlier caller
 	c.query("BEGIN; INSERT INTO t VALUES (" + b + ", 'secret'); SET LOCAL app.name = secret; DELETE FROM t WHERE user_id = " + a)
 	c.query("COMMIT " + calledBy(5, "01"))
@@ -87,7 +89,8 @@ func TestTracesOfCallers(t *testing.T) {
 	wantRound(t, collector, 3, "SELECT: SELECT v::int FROM t WHERE user_id = $1 AND v = $2 fails with 22P02, shard s1 fails with 22P02", 1)
 	wantRound(t, collector, 4, "SELECT: SELECT v FROM t WHERE user_id = $1, shard s2", 1)
 	commit := collector.Next()
-	if commit.Name != "COMMIT" || commit.Attributes["shardproxy.shards"] != "2" || collector.Next().Parent != commit.ID || collector.Next().Parent != commit.ID {
+	if commit.Name != "COMMIT" || commit.Attributes["shardproxy.shards"] != "2" || collector.Next().Parent != commit.ID ||
+		collector.Next().Parent != commit.ID {
 		t.Errorf("the span of a commit over two shards = %+v", commit)
 	}
 	wantRound(t, collector, 6, "SET: SET", 0)
@@ -113,7 +116,8 @@ func TestCallersShareStatements(t *testing.T) {
 	for i := range 20 {
 		name := "p" + itoa(int64(i))
 		c.query("SELECT v FROM t WHERE user_id = " + key + calledBy(i+1, "01"))
-		c.wantPipe("1 2 C:SELECT 0 Z:I", join([]pgproto3.FrontendMessage{parse(name, calledBy(i+1, "01")+"SELECT v FROM t WHERE user_id = $1"), bind("", name, key), executeM("", 0)})...)
+		c.wantPipe("1 2 C:SELECT 0 Z:I",
+			join([]pgproto3.FrontendMessage{parse(name, calledBy(i+1, "01")+"SELECT v FROM t WHERE user_id = $1"), bind("", name, key), executeM("", 0)})...)
 		if i == 0 {
 			_, misses = k.srv.PlanCache()
 		}

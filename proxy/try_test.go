@@ -38,8 +38,10 @@ func newTryKit(t *testing.T) *tryKit {
 		"CREATE TABLE pins (id int PRIMARY KEY, user_id bigint NOT NULL, board int, n int DEFAULT 0)",
 		"CREATE TABLE labels (board int NOT NULL REFERENCES boards ON DELETE CASCADE, label text)",
 		"INSERT INTO shelves VALUES (1, U0, 's1')", "INSERT INTO shelves VALUES (11, U1, 's11')", "INSERT INTO shelves VALUES (21, U2, 's21')",
-		"INSERT INTO boards VALUES (1, U0, 1, 'b1'), (2, U0, NULL, 'b2')", "INSERT INTO boards VALUES (11, U1, 11, 'b11')", "INSERT INTO boards VALUES (21, U2, 1, 'b21')",
-		"INSERT INTO pins VALUES (1, U0, 1), (2, U0, 2), (3, U0, NULL)", "INSERT INTO pins VALUES (11, U1, 11), (12, U1, 21)", "INSERT INTO pins VALUES (21, U2, 21), (22, U2, 99)",
+		"INSERT INTO boards VALUES (1, U0, 1, 'b1'), (2, U0, NULL, 'b2')", "INSERT INTO boards VALUES (11, U1, 11, 'b11')",
+		"INSERT INTO boards VALUES (21, U2, 1, 'b21')",
+		"INSERT INTO pins VALUES (1, U0, 1), (2, U0, 2), (3, U0, NULL)", "INSERT INTO pins VALUES (11, U1, 11), (12, U1, 21)",
+		"INSERT INTO pins VALUES (21, U2, 21), (22, U2, 99)",
 		"INSERT INTO labels VALUES (1, 'a'), (1, 'b'), (21, 'c')",
 	} {
 		k.c.does(k.users.Replace(sql))
@@ -115,8 +117,10 @@ func (k *tryKit) same(begin, sql, value string) (most int) {
 // joinsByID have a user as their parameter. All rows of user 0 are together.
 var joinsByID = []string{
 	"SELECT p.id, b.name FROM pins p JOIN boards b ON b.id = p.board WHERE p.user_id = $1 ORDER BY 1",
-	"SELECT p.id, b.name, s.name, l.label FROM pins p LEFT JOIN boards b ON b.id = p.board LEFT JOIN shelves s ON s.id = b.shelf LEFT JOIN labels l ON l.board = b.id WHERE p.user_id = $1 ORDER BY 1, 4",
-	"SELECT p.id, x.data::text FROM pins p LEFT JOIN LATERAL (SELECT json_build_array(b.name) AS data FROM (SELECT * FROM boards b WHERE b.id = p.board LIMIT 1) b) x ON true WHERE p.user_id = $1 ORDER BY 1",
+	"SELECT p.id, b.name, s.name, l.label FROM pins p LEFT JOIN boards b ON b.id = p.board LEFT JOIN shelves s " +
+		"ON s.id = b.shelf LEFT JOIN labels l ON l.board = b.id WHERE p.user_id = $1 ORDER BY 1, 4",
+	"SELECT p.id, x.data::text FROM pins p LEFT JOIN LATERAL (SELECT json_build_array(b.name) AS data " +
+		"FROM (SELECT * FROM boards b WHERE b.id = p.board LIMIT 1) b) x ON true WHERE p.user_id = $1 ORDER BY 1",
 	"SELECT id, (SELECT name FROM boards WHERE id = pins.board) FROM pins WHERE user_id = $1 AND n >= 0 AND id <> -4 ORDER BY 1 DESC LIMIT 2",
 	"SELECT count(*) FROM pins p WHERE user_id = $1 AND NOT EXISTS (SELECT FROM boards b WHERE b.id = p.board)",
 	"SELECT name FROM boards WHERE id IN (SELECT board FROM pins WHERE user_id = $1) ORDER BY 1",
@@ -158,7 +162,8 @@ func TestTriesAreExact(t *testing.T) {
 	k.same("", "DELETE FROM pins WHERE id = $1 RETURNING id", "3")
 
 	k.srv.Publish(k.apply(topology.SetMoving{Moving: topology.Moving{ID: 1, Source: "s1", Target: "s2", Ranges: k.srv.Snapshot().Ranges()[0:1]}}))
-	k.ask(1, k.users.Replace("SET session_replication_role = replica; SET shardproxy.move = 'copy'; INSERT INTO boards VALUES (21, U0, NULL, 'outdated'); SELECT 1"))
+	k.ask(1,
+		k.users.Replace("SET session_replication_role = replica; SET shardproxy.move = 'copy'; INSERT INTO boards VALUES (21, U0, NULL, 'outdated'); SELECT 1"))
 	for _, sql := range joinsByID {
 		k.same("", sql, "U1")
 	}
@@ -169,12 +174,15 @@ func TestTryOfOutdatedShard(t *testing.T) {
 	k := newTryKit(t)
 	other, to := k.beside(func(*cluster.Config) {}).connect(), 0
 	for protocol, send := range tryProtocols {
-		for _, sql := range []string{"SELECT id FROM pins WHERE id = $1", "UPDATE pins SET n = 1 WHERE id = $1 RETURNING id", "DELETE FROM pins WHERE id = $1 RETURNING id"} {
+		for _, sql := range []string{
+			"SELECT id FROM pins WHERE id = $1", "UPDATE pins SET n = 1 WHERE id = $1 RETURNING id", "DELETE FROM pins WHERE id = $1 RETURNING id",
+		} {
 			k.c.does(k.users.Replace("INSERT INTO pins VALUES (50, U0)"))
 			to = 1 + to%2
 			other.does("UPDATE pins SET user_id = " + itoa(k.keyOn(to, 0)) + " WHERE id = 50")
 			k.names++
-			if got := send(k.c, fmt.Sprint("n", k.names), sql, "50"); strings.Count(got, "D:50 C:") != 1 || strings.Count(got, "2 ") > 1 || strings.Count(got, "T ") > 2 {
+			if got := send(k.c, fmt.Sprint("n", k.names), sql, "50"); strings.Count(got, "D:50 C:") != 1 ||
+				strings.Count(got, "2 ") > 1 || strings.Count(got, "T ") > 2 {
 				t.Errorf("%s: %s = %s, want the row once", protocol, sql, got)
 			}
 			other.does("DELETE FROM pins WHERE id = 50")
@@ -221,7 +229,8 @@ func TestTryOfChangedRow(t *testing.T) {
 // TestTryFiresTriggerOnce: a DELETE that a trigger turns into an UPDATE counts no row, and is no miss.
 func TestTryFiresTriggerOnce(t *testing.T) {
 	k := newTryKit(t)
-	k.c.does("CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE pins SET n = n + 1 WHERE user_id = OLD.user_id AND id = OLD.id; RETURN NULL; END'")
+	k.c.does("CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE pins SET n = n + 1 WHERE user_id = OLD.user_id AND id = OLD.id; " +
+		"RETURN NULL; END'")
 	k.c.does("CREATE TRIGGER keep BEFORE DELETE ON pins FOR EACH ROW EXECUTE FUNCTION keep()")
 	k.c.want("DELETE FROM pins WHERE id = 1", "C:DELETE 0 Z:I")
 	k.c.want("SELECT n FROM pins WHERE id = 1", "T D:1 C:SELECT 1 Z:I")
@@ -244,7 +253,9 @@ func TestTryUnderFewRights(t *testing.T) {
 // TestLookUpAboveReadCommitted finds rows with a proxy that remembers none, under a limit that refuses a statement on all shards.
 func TestLookUpAboveReadCommitted(t *testing.T) {
 	k := newTryKit(t)
-	for _, sql := range []string{"SELECT id FROM pins WHERE id = 21 LIMIT 1", "SELECT id FROM pins WHERE id IN (21, 98)", "UPDATE pins SET n = 1 WHERE id = 21 RETURNING id"} {
+	for _, sql := range []string{
+		"SELECT id FROM pins WHERE id = 21 LIMIT 1", "SELECT id FROM pins WHERE id IN (21, 98)", "UPDATE pins SET n = 1 WHERE id = 21 RETURNING id",
+	} {
 		c := k.beside(func(c *cluster.Config) { c.Scatters.Shards = 2 }).connect()
 		c.does("BEGIN ISOLATION LEVEL REPEATABLE READ")
 		c.does(k.users.Replace("SELECT FROM pins WHERE user_id = U0"))
@@ -339,7 +350,8 @@ func TestStatementsFindTheShardsOfTheirValues(t *testing.T) {
 	)
 	scansElsewhere := func() (answers string) {
 		for shard := 2; shard <= kitShards; shard++ {
-			answers += k.c.query(fmt.Sprintf("/* shardproxy: shard=s%d */ SELECT sum(seq_scan + coalesce(idx_scan, 0)) FROM pg_stat_xact_user_tables WHERE schemaname = 'public'", shard))
+			answers += k.c.query(fmt.Sprintf("/* shardproxy: shard=s%d */ SELECT sum(seq_scan + coalesce(idx_scan, 0)) "+
+				"FROM pg_stat_xact_user_tables WHERE schemaname = 'public'", shard))
 		}
 		return answers
 	}

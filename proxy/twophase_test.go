@@ -316,7 +316,12 @@ func TestRowsCommitBeforeTheirEntries(t *testing.T) {
 	}{
 		{"one row", []string{"INSERT INTO seats VALUES (" + b + ", " + seats[0] + ")"}},
 		{"several rows", []string{"INSERT INTO seats VALUES (" + a + ", " + seats[0] + "), (" + b + ", " + seats[1] + ")"}},
-		{"a row that was looked up", []string{"BEGIN", "SELECT FROM seats WHERE seat = " + seats[0], "SAVEPOINT a", "INSERT INTO seats VALUES (" + b + ", " + seats[0] + ")", "RELEASE a", "COMMIT"}},
+		{
+			"a row that was looked up", []string{
+				"BEGIN", "SELECT FROM seats WHERE seat = " + seats[0], "SAVEPOINT a",
+				"INSERT INTO seats VALUES (" + b + ", " + seats[0] + ")", "RELEASE a", "COMMIT",
+			},
+		},
 	} {
 		r := k.mid[0].on("COMMIT PREPARED", holdBack)
 		done := make(chan string)

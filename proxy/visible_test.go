@@ -91,7 +91,8 @@ func TestNextHolderOfALockSeesTheTransaction(t *testing.T) {
 	k.atRest()
 }
 
-// TestPreparedPartsHoldUpFewClients keeps a transaction of the first and the last shard half committed. Only a client with locks on the first shard waits for it.
+// TestPreparedPartsHoldUpFewClients keeps a transaction of the first and the last shard half committed. Only a client
+// with locks on the first shard waits for it.
 func TestPreparedPartsHoldUpFewClients(t *testing.T) {
 	k := newKit(t)
 	insert := func(shard, n int) string { return "INSERT INTO t VALUES (" + itoa(k.keyOn(shard, n)) + ", '')" }
@@ -124,7 +125,8 @@ func TestPreparedPartsHoldUpFewClients(t *testing.T) {
 // TestWaitForPartsTakesNoEarlySnapshot holds that LOCK and SET TRANSACTION still come before the first snapshot.
 func TestWaitForPartsTakesNoEarlySnapshot(t *testing.T) {
 	c := newKit(t).connect()
-	c.want("BEGIN; NOTIFY c; LOCK t; LOCK r; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; COMMIT", "C:BEGIN C:NOTIFY C:LOCK TABLE C:LOCK TABLE C:SET C:COMMIT Z:I")
+	c.want("BEGIN; NOTIFY c; LOCK t; LOCK r; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; COMMIT",
+		"C:BEGIN C:NOTIFY C:LOCK TABLE C:LOCK TABLE C:SET C:COMMIT Z:I")
 }
 
 // TestDeferredCheckWaitsBeforeAnyPartIsPrepared has a deferred foreign key wait for the lock of a client that goes on to the transaction's other shard.

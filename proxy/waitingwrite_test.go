@@ -9,7 +9,9 @@ func TestWaitingWriteKeepsPlacement(t *testing.T) {
 	migration.does("CREATE TABLE albums (user_id int PRIMARY KEY)")
 	migration.does("CREATE TABLE songs (album_id int NOT NULL REFERENCES albums ON DELETE CASCADE)")
 	migration.does("INSERT INTO albums VALUES (1)")
-	for _, sql := range []string{"DROP TABLE albums CASCADE", "ALTER TABLE songs DROP CONSTRAINT songs_album_id_fkey", "ALTER TABLE songs SET (shardproxy.reference)"} {
+	for _, sql := range []string{
+		"DROP TABLE albums CASCADE", "ALTER TABLE songs DROP CONSTRAINT songs_album_id_fkey", "ALTER TABLE songs SET (shardproxy.reference)",
+	} {
 		migration.does("BEGIN; ALTER TABLE songs ADD n int")
 		answer := make(chan string, 1)
 		go func() { answer <- writer.query("INSERT INTO songs VALUES (1)") }()

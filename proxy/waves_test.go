@@ -118,9 +118,12 @@ func TestJournalTakesWhatCommutes(t *testing.T) {
 			}
 		}
 		for _, sql := range []string{
-			"TRUNCATE posts", "DROP TABLE posts", "ALTER TABLE t DROP added", "ALTER TABLE t ALTER added TYPE bigint", "ALTER TABLE t ALTER added SET DEFAULT 8",
-			"ALTER TABLE t ADD x text NOT NULL DEFAULT current_schema", "ALTER TABLE t ADD x timestamptz DEFAULT now()", "ALTER TABLE t ADD x date DEFAULT 'today'",
-			"ALTER TABLE t ADD x small", "ALTER TABLE t ADD x serial", "ALTER TABLE t ADD CHECK (added < 9) NOT VALID", "ALTER TABLE r ADD user_id bigint DEFAULT 1",
+			"TRUNCATE posts", "DROP TABLE posts", "ALTER TABLE t DROP added", "ALTER TABLE t ALTER added TYPE bigint",
+			"ALTER TABLE t ALTER added SET DEFAULT 8",
+			"ALTER TABLE t ADD x text NOT NULL DEFAULT current_schema", "ALTER TABLE t ADD x timestamptz DEFAULT now()",
+			"ALTER TABLE t ADD x date DEFAULT 'today'",
+			"ALTER TABLE t ADD x small", "ALTER TABLE t ADD x serial", "ALTER TABLE t ADD CHECK (added < 9) NOT VALID",
+			"ALTER TABLE r ADD user_id bigint DEFAULT 1",
 			"CREATE INDEX ON t (v)", "DROP INDEX kept", "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
 			"DO $$ BEGIN IF EXISTS (SELECT FROM t) THEN ALTER TABLE t ADD x int; END IF; END $$",
 			"ALTER TABLE t ADD x int; INSERT INTO r VALUES (2)", "ALTER TABLE t ADD x int; UPDATE t SET x = 1",
@@ -261,7 +264,9 @@ func TestWavesKeepTheRole(t *testing.T) {
 	c.does("ALTER TABLE mine RENAME TO ours")
 	k.wantOnShards("SELECT 1 FROM pg_tables WHERE tablename = 'ours' AND tableowner = 'lent'", 1, 1, 1)
 	c.fails("ALTER TABLE t ADD added int", "42501")
-	for _, sql := range []string{"SELECT shardproxy.journal_advance(2, 1, '7b7d', '')", "TABLE shardproxy.journal", "UPDATE shardproxy.journal_position SET applied = 9"} {
+	for _, sql := range []string{
+		"SELECT shardproxy.journal_advance(2, 1, '7b7d', '')", "TABLE shardproxy.journal", "UPDATE shardproxy.journal_position SET applied = 9",
+	} {
 		if _, err := k.as("plain", 0)(t.Context(), sql); err == nil || !strings.Contains(err.Error(), "42501") {
 			t.Errorf("%s = %v, want 42501", sql, err)
 		}

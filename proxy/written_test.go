@@ -106,7 +106,8 @@ func TestReadsWhatIsNotNamed(t *testing.T) {
 	writer.query("CREATE TABLE c (user_id bigint, email text UNIQUE, v text)")
 	writer.want("INSERT INTO c VALUES ("+still+", 'a', '0')", "C:INSERT 0 1 Z:I")
 	writer.want("CREATE TABLE g (user_id bigint PRIMARY KEY, v text)", "C:CREATE TABLE Z:I")
-	writer.want("CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE t SET v = NEW.v WHERE user_id = "+still+"; RETURN NEW; END $$", "C:CREATE FUNCTION Z:I")
+	writer.want("CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE t SET v = NEW.v WHERE user_id = "+still+"; RETURN NEW; END $$",
+		"C:CREATE FUNCTION Z:I")
 	writer.want("CREATE TRIGGER pass AFTER INSERT ON g FOR EACH ROW EXECUTE FUNCTION pass()", "C:CREATE TRIGGER Z:I")
 	bound := r.connect()
 	bound.want("SET shardproxy.key = '"+k0+"'", "C:SET Z:I")
@@ -119,9 +120,15 @@ func TestReadsWhatIsNotNamed(t *testing.T) {
 		{[]string{"UPDATE t SET v = '%[1]d' WHERE user_id = " + still}, reader, "SELECT max(v::int) FROM t /* shardproxy: key=" + k0 + " */"},
 		{[]string{"UPDATE t SET v = '%[1]d' /* shardproxy: key=" + k0 + " */"}, reader, ofKey + still},
 		{[]string{"UPDATE t SET v = '%[1]d' /* shardproxy: shard=s1 */; UPDATE t SET v = 'x' WHERE user_id = " + k0}, reader, ofKey + still},
-		{[]string{"INSERT INTO c VALUES (" + k0 + ", 'a', '%[1]d') ON CONFLICT (email) DO UPDATE SET v = excluded.v"}, reader, "SELECT v FROM c WHERE user_id = " + still},
 		{
-			[]string{"BEGIN", "UPDATE t SET v = '0' WHERE user_id = " + k0, "SET shardproxy.key = '" + k0 + "'", "DELETE FROM t WHERE user_id = " + still, "COPY t FROM STDIN", "COMMIT", "RESET shardproxy.key"},
+			[]string{"INSERT INTO c VALUES (" + k0 + ", 'a', '%[1]d') ON CONFLICT (email) DO UPDATE SET v = excluded.v"},
+			reader, "SELECT v FROM c WHERE user_id = " + still,
+		},
+		{
+			[]string{
+				"BEGIN", "UPDATE t SET v = '0' WHERE user_id = " + k0, "SET shardproxy.key = '" + k0 + "'",
+				"DELETE FROM t WHERE user_id = " + still, "COPY t FROM STDIN", "COMMIT", "RESET shardproxy.key",
+			},
 			reader, ofKey + still,
 		},
 		{[]string{"INSERT INTO g VALUES (" + k0 + ", '%[1]d')"}, reader, ofKey + still},

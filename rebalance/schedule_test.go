@@ -281,26 +281,47 @@ func TestScheduleTexts(t *testing.T) {
 		plan func() (Schedule, error)
 		want string // part of the text, or of the error
 	}{
-		{"split at", func() (Schedule, error) { return p.Split(Split{Range: first, At: 1 << 60, To: []string{"c"}}) }, "split: 1 ranges from a to c: [1000000000000000,4000000000000000)"},
+		{
+			"split at", func() (Schedule, error) { return p.Split(Split{Range: first, At: 1 << 60, To: []string{"c"}}) },
+			"split: 1 ranges from a to c: [1000000000000000,4000000000000000)",
+		},
 		{"split in the middle", func() (Schedule, error) { return p.Split(Split{Range: first, To: []string{"c"}}) }, "[2000000000000000,4000000000000000)"},
 		{"split by size", func() (Schedule, error) { return weighed.Split(Split{Range: first, BySize: true, To: []string{"c"}}) }, "[155555555555"},
 		{"split in three", func() (Schedule, error) { return p.Split(Split{Range: first, Into: 3, To: []string{"c", "b"}}) }, "from a to b: [2aaaaaaaaaa"},
-		{"split and stay", func() (Schedule, error) { return p.Split(Split{Range: first, Into: 4}) }, "split at 1000000000000000\nsplit at 2000000000000000\nsplit at 3000000000000000\na: "},
-		{"split a shard", func() (Schedule, error) { return p.Split(Split{Shard: "a", To: []string{"c"}}) }, "split: 1 ranges from a to c: [8000000000000000,c000000000000000)"},
+		{
+			"split and stay", func() (Schedule, error) { return p.Split(Split{Range: first, Into: 4}) },
+			"split at 1000000000000000\nsplit at 2000000000000000\nsplit at 3000000000000000\na: ",
+		},
+		{
+			"split a shard", func() (Schedule, error) { return p.Split(Split{Shard: "a", To: []string{"c"}}) },
+			"split: 1 ranges from a to c: [8000000000000000,c000000000000000)",
+		},
 		{"split: one part", func() (Schedule, error) { return p.Split(Split{Range: first, Into: 1}) }, "2 to 1024 parts, not 1"},
 		{"split: nowhere", func() (Schedule, error) { return p.Split(Split{Range: first, To: []string{"x"}}) }, `no shard "x"`},
 		{"split: drained", func() (Schedule, error) { return p.Split(Split{Range: first, To: []string{"d"}}) }, "is draining"},
 		{"split: outside", func() (Schedule, error) { return p.Split(Split{Range: first, At: 1 << 63}) }, "does not lie inside"},
 		{"split: two owners", func() (Schedule, error) { return p.Split(Split{Range: Range{0, 0}}) }, "more than one owner"},
-		{"split a shard at a border", func() (Schedule, error) { return p.Split(Split{Shard: "a", At: 1 << 62, To: []string{"c"}}) }, "split: 1 ranges from a to c: [8000000000000000,c000000000000000)"},
-		{"split a shard within a range", func() (Schedule, error) { return p.Split(Split{Shard: "a", At: 1 << 60, To: []string{"c"}}) }, "split: 2 ranges from a to c: [1000000000000000,4000000000000000) [8000000000000000,c000000000000000)"},
+		{
+			"split a shard at a border", func() (Schedule, error) { return p.Split(Split{Shard: "a", At: 1 << 62, To: []string{"c"}}) },
+			"split: 1 ranges from a to c: [8000000000000000,c000000000000000)",
+		},
+		{
+			"split a shard within a range", func() (Schedule, error) { return p.Split(Split{Shard: "a", At: 1 << 60, To: []string{"c"}}) },
+			"split: 2 ranges from a to c: [1000000000000000,4000000000000000) [8000000000000000,c000000000000000)",
+		},
 		{"split: border elsewhere", func() (Schedule, error) { return p.Split(Split{Shard: "a", At: 3 << 62}) }, "0xc000000000000000 does not lie inside of"},
 		{"split: border and parts", func() (Schedule, error) { return p.Split(Split{Range: first, At: 1, Into: 3}) }, "a border makes two parts"},
-		{"split: more shards than parts", func() (Schedule, error) { return p.Split(Split{Range: first, To: []string{"b", "c"}}) }, "of 2 parts the first stays where it is, so there is nothing for c"},
+		{
+			"split: more shards than parts", func() (Schedule, error) { return p.Split(Split{Range: first, To: []string{"b", "c"}}) },
+			"of 2 parts the first stays where it is, so there is nothing for c",
+		},
 		{"split: owns nothing", func() (Schedule, error) { return p.Split(Split{Shard: "c"}) }, "owns nothing"},
 		{"split: one hash", func() (Schedule, error) { return p.Split(Split{Range: Range{5, 6}}) }, "not enough to make 2 parts"},
 		{"move", func() (Schedule, error) { return p.Move(Range{0, 1 << 63}, "b") }, "move: 1 ranges from a to b: [0000000000000000,4000000000000000)\n"},
-		{"move of two", func() (Schedule, error) { return p.Move(Range{0, 0}, "c") }, "move: 2 ranges from b to c: [4000000000000000,8000000000000000) [c000000000000000,0000000000000000)"},
+		{
+			"move of two", func() (Schedule, error) { return p.Move(Range{0, 0}, "c") },
+			"move: 2 ranges from b to c: [4000000000000000,8000000000000000) [c000000000000000,0000000000000000)",
+		},
 		{"move: there already", func() (Schedule, error) { return p.Move(first, "a") }, "nothing is to be done"},
 		{"move: empty", func() (Schedule, error) { return p.Move(Range{5, 5}, "a") }, "is empty"},
 		{"isolate", func() (Schedule, error) { return p.Isolate(7, "c") }, "isolate: 1 ranges from a to c: [0000000000000007,0000000000000008)"},

@@ -116,8 +116,8 @@ func (w *world) act(c *simCoordinator, m Move, effects []Effect, why any) {
 	}
 }
 
-// journal stores a move. It reports whether the coordinator may go on. A real coordinator repeats this until it knows the outcome, so the simulation has no unknown
-// outcome here.
+// journal stores a move. It reports whether the coordinator may go on. A real coordinator repeats this until it knows
+// the outcome, so the simulation has no unknown outcome here.
 func (w *world) journal(c *simCoordinator, m Move) bool {
 	if c.token != w.catalog.token {
 		w.trace("coordinator %d has lost its lease", c.no)
@@ -543,7 +543,8 @@ func (w *world) flip(p *pending, e Flip) Event {
 			continue
 		}
 		if from.owned.has(k) || from.fence != e.Epoch || !to.owned.has(k) || to.rows[k] != w.truth[k] {
-			fail("key %d is flipped: narrowed %t at epoch %d of %d, widened %t, rows %v, truth %v", k, !from.owned.has(k), from.fence, e.Epoch, to.owned.has(k), to.rows[k], w.truth[k])
+			fail("key %d is flipped: narrowed %t at epoch %d of %d, widened %t, rows %v, truth %v",
+				k, !from.owned.has(k), from.fence, e.Epoch, to.owned.has(k), to.rows[k], w.truth[k])
 		}
 		w.catalog.owner[k] = shardNo(m.Shard(m.To()))
 		w.flipped[k] = w.now

@@ -178,7 +178,9 @@ func newWorld(seed uint64, trace func(string, ...any)) *world {
 	w.catalog = simCatalog{simMap: simMap{epoch: 1}, journal: map[MoveID]Move{}}
 	w.calm = 1 + w.rng.IntN(8)
 	for i := range w.shards {
-		w.shards[i] = &simShard{up: true, primary: Primary{uint64(i) + 1, 1}, guards: map[MoveID]Guard{}, slots: map[MoveID]*simSlot{}, progress: map[MoveID]*progress{}}
+		w.shards[i] = &simShard{
+			up: true, primary: Primary{uint64(i) + 1, 1}, guards: map[MoveID]Guard{}, slots: map[MoveID]*simSlot{}, progress: map[MoveID]*progress{},
+		}
 	}
 	for k := range simKeys {
 		owner := w.rng.IntN(simShards)

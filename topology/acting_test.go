@@ -18,7 +18,8 @@ func TestActing(t *testing.T) {
 		1: relation("users", 0, 0),
 		2: relation("projects", 0, 0, Action{Parent: 1, To: []int{1}, Delete: "c", Update: "a"}),
 		3: relation("tracks", 0, 0, Action{Parent: 2, To: []int{1, 4}, Delete: "n", Update: "c"}, Action{Parent: 9, Delete: "c"}),
-		4: relation("plays", OnUpdate, OnDelete, Action{Parent: 3, To: []int{2}, Delete: "c", Update: "c"}, Action{Parent: 4, To: []int{1}, Delete: "d", Update: "r"}),
+		4: relation("plays", OnUpdate, OnDelete, Action{Parent: 3, To: []int{2}, Delete: "c", Update: "c"},
+			Action{Parent: 4, To: []int{1}, Delete: "d", Update: "r"}),
 	}
 	s := NewSchema(Description{Relations: relations}, KeyRules{})
 	names := func(lists map[string][]string) map[TableName][]string {

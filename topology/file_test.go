@@ -28,7 +28,9 @@ func TestFileRoundTrip(t *testing.T) {
 
 // TestFileByHand checks the defaults: equal ranges, the first epoch, active shards, schema public.
 func TestFileByHand(t *testing.T) {
-	f := File{Cluster: FileCluster{Name: "c"}, Tables: FileTables{Explicit: []string{"orders.customer"}, Reference: []string{"a.b"}, Named: []string{"users.id"}}}
+	f := File{
+		Cluster: FileCluster{Name: "c"}, Tables: FileTables{Explicit: []string{"orders.customer"}, Reference: []string{"a.b"}, Named: []string{"users.id"}},
+	}
 	for _, name := range []string{"b", "a"} {
 		f.Shards = append(f.Shards, FileShard{Name: name, Nodes: []FileNode{{name, 5432, "app", "primary"}}})
 	}

@@ -92,7 +92,9 @@ func TestHashAgreesWithServer(t *testing.T) {
 		}
 	})
 	t.Run("numeric", func(t *testing.T) {
-		values := []string{"0", "00", "1", "42", "9999", "10000", "10001", "0010000", "100000000", "123456789012345678901234567890", "10000000000000000000000000"}
+		values := []string{
+			"0", "00", "1", "42", "9999", "10000", "10001", "0010000", "100000000", "123456789012345678901234567890", "10000000000000000000000000",
+		}
 		for range 3000 {
 			digits := make([]byte, 1+rng.IntN(40))
 			for i := range digits {
@@ -100,7 +102,8 @@ func TestHashAgreesWithServer(t *testing.T) {
 			}
 			values = append(values, string(digits))
 		}
-		for i, want := range hashesOf(t, conn, "SELECT hash_numeric_extended(CASE n % 2 WHEN 0 THEN v ELSE -v END, $1) FROM unnest($2::numeric[]) WITH ORDINALITY u(v, n) ORDER BY n", values) {
+		for i, want := range hashesOf(t, conn,
+			"SELECT hash_numeric_extended(CASE n % 2 WHEN 0 THEN v ELSE -v END, $1) FROM unnest($2::numeric[]) WITH ORDINALITY u(v, n) ORDER BY n", values) {
 			if got := HashNumeric(values[i]).Signed(); got != want {
 				t.Fatalf("%s: %d, PostgreSQL says %d", values[i], got, want)
 			}

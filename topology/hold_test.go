@@ -12,7 +12,9 @@ func TestHoldTable(t *testing.T) {
 	strict := DefaultKeyRules()
 	strict.RefuseUnlisted = true
 	for _, before := range []SetTable{{Table: orders}, {Table: orders, Column: "customer"}, {Table: orders, Reference: true}} {
-		snap, err := New(Content{Cluster: "c", Epoch: 1, Shards: []Shard{{Name: "s1", Nodes: []Node{{Host: "h", Port: 1, Database: "d"}}}}, Ranges: []KeyRange{{}}, Rules: strict})
+		snap, err := New(Content{
+			Cluster: "c", Epoch: 1, Shards: []Shard{{Name: "s1", Nodes: []Node{{Host: "h", Port: 1, Database: "d"}}}}, Ranges: []KeyRange{{}}, Rules: strict,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -55,8 +57,14 @@ func TestHoldTable(t *testing.T) {
 // TestPlacementComment places a table by its mark, whatever the rules say.
 func TestPlacementComment(t *testing.T) {
 	notes := TableName{"public", "notes"}
-	for comment, want := range map[string]string{"": "user_id", PlacementCommentOf("owner"): "owner", PlacementCommentOf(""): "", "a remark of somebody": "user_id"} {
-		r := Relation{Table: Table{TableName: notes, Key: -1, PlacementComment: comment, Columns: []Column{{Name: "user_id", Type: oidInt8}, {Name: "owner", Type: oidText}}}}
+	for comment, want := range map[string]string{
+		"": "user_id", PlacementCommentOf("owner"): "owner", PlacementCommentOf(""): "", "a remark of somebody": "user_id",
+	} {
+		r := Relation{
+			Table: Table{
+				TableName: notes, Key: -1, PlacementComment: comment, Columns: []Column{{Name: "user_id", Type: oidInt8}, {Name: "owner", Type: oidText}},
+			},
+		}
 		s := NewSchema(Description{Relations: map[uint32]*Relation{1: &r}}, DefaultKeyRules())
 		if got := s.Tables[notes]; got.KeyColumn() != want || got.Problem != "" || (got.Kind == Reference) != (want == "") {
 			t.Errorf("with mark %q the table is %+v, want the shard key %q", comment, got, want)

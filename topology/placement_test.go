@@ -12,7 +12,10 @@ func TestPlacementForms(t *testing.T) {
 		{Table{Kind: Reference, Key: -1}, "reference", "reference s.t"},
 		{Table{Kind: Single, Key: -1}, "single", "single s.t"},
 		{Table{Kind: Sharded, Columns: columns}, `key = "id"`, "sharded s.t by id"},
-		{Table{Kind: Sharded, Columns: columns, Settled: true, Colocation: &Colocation{Table: TableName{"s", "p"}}}, `parent = "id"`, "sharded s.t by id, with s.p"},
+		{
+			Table{Kind: Sharded, Columns: columns, Settled: true, Colocation: &Colocation{Table: TableName{"s", "p"}}},
+			`parent = "id"`, "sharded s.t by id, with s.p",
+		},
 	} {
 		c.table.TableName = TableName{"s", "t"}
 		p := c.table.Placement()

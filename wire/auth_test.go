@@ -19,7 +19,8 @@ import (
 )
 
 // postgresVerifier is what PostgreSQL 15 stored for CREATE USER … PASSWORD 'secret'.
-const postgresVerifier = Secret("SCRAM-SHA-256$4096:j2iVazKqQ4Z4iv/hl3O7Jg==$tSvwwutI+tsZDVWOTPDxojQRGL2SsMiI2vYODU79lak=:txRZBpUXIhjxTvXHhbt4tA6Y5+lMBcTIlWNLMbHQ6b4=")
+const postgresVerifier = Secret("SCRAM-SHA-256$4096:j2iVazKqQ4Z4iv/hl3O7Jg==$tSvwwutI+tsZDVWOTPDxojQRGL2SsMiI2vYODU79lak=:" +
+	"txRZBpUXIhjxTvXHhbt4tA6Y5+lMBcTIlWNLMbHQ6b4=")
 
 // gate is a listener that authenticates every client with the same method and secret. Then it starts an empty
 // session.

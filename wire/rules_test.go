@@ -15,7 +15,10 @@ func TestRulesMatch(t *testing.T) {
 		{Type: ConnHostSSL, Databases: all, Users: []string{"admin"}, Method: MethodCert},
 		{Type: ConnHost, Databases: all, Users: []string{"admin"}, Method: MethodReject},
 		{Type: ConnHostNoSSL, Databases: []string{"shop", "blog"}, Users: all, Address: netip.MustParsePrefix("10.0.0.0/8"), Method: MethodSCRAM},
-		{Type: ConnHost, Databases: []string{"shop"}, Users: []string{"bob", "alice"}, Address: netip.MustParsePrefix("192.168.1.7/32"), Method: MethodPassword},
+		{
+			Type: ConnHost, Databases: []string{"shop"}, Users: []string{"bob", "alice"},
+			Address: netip.MustParsePrefix("192.168.1.7/32"), Method: MethodPassword,
+		},
 		{Type: ConnHost, Databases: all, Users: all, Address: netip.MustParsePrefix("::1/128"), Method: MethodTrust},
 	}
 	unix := &net.UnixAddr{Name: "@", Net: "unix"}

@@ -111,7 +111,9 @@ func TestSummary(t *testing.T) {
 }
 
 func TestBadFlags(t *testing.T) {
-	for _, args := range []string{"-shards 0", "-rounds 0", "-timeout 0s", "-scale 0", "-scale 1,x", "-scale NaN", "-workloads nothing", "-workloads events -queries q1"} {
+	for _, args := range []string{
+		"-shards 0", "-rounds 0", "-timeout 0s", "-scale 0", "-scale 1,x", "-scale NaN", "-workloads nothing", "-workloads events -queries q1",
+	} {
 		if err := run(t.Context(), io.Discard, strings.Fields(args)); err == nil {
 			t.Errorf("%s was accepted", args)
 		}

@@ -52,7 +52,9 @@ func (c cost) busiestShard() time.Duration { return slices.Max(c.Shards) }
 
 // queryTable has a row for each query, and below them the errors.
 func (r *report) queryTable() string {
-	head := []string{"query", "rows", "CPU ms: one PostgreSQL", "cluster", "proxy", "busiest shard", "ratio", "elapsed ms: one PostgreSQL", "cluster", "peak MB so far"}
+	head := []string{
+		"query", "rows", "CPU ms: one PostgreSQL", "cluster", "proxy", "busiest shard", "ratio", "elapsed ms: one PostgreSQL", "cluster", "peak MB so far",
+	}
 	if r.smaller != nil {
 		head = append(head, fmt.Sprintf("growth from scale %v: CPU of one PostgreSQL", r.smaller.scale), "CPU of the cluster", "elapsed")
 	}
@@ -65,12 +67,14 @@ func (r *report) queryTable() string {
 			fmt.Fprintf(&failures, "- %s: %v\n", q.query, q.err)
 		} else {
 			copy(cells[3:], []string{
-				ms(q.cluster.Total()), ms(q.cluster.Proxy), ms(q.cluster.busiestShard()), fmt.Sprintf("%.2f", q.ratio()), ms(q.plain.elapsed), ms(q.cluster.elapsed),
+				ms(q.cluster.Total()), ms(q.cluster.Proxy), ms(q.cluster.busiestShard()), fmt.Sprintf("%.2f", q.ratio()),
+				ms(q.plain.elapsed), ms(q.cluster.elapsed),
 			})
 		}
 		if small, ok := r.atSmallerScale(q.query); ok && q.err == nil {
 			growth := func(large, small time.Duration) string { return fmt.Sprintf("%.1f", quotient(large, small)) }
-			cells = append(cells, growth(q.plain.Total(), small.plain.Total()), growth(q.cluster.Total(), small.cluster.Total()), growth(q.cluster.elapsed, small.cluster.elapsed))
+			cells = append(cells, growth(q.plain.Total(), small.plain.Total()), growth(q.cluster.Total(), small.cluster.Total()),
+				growth(q.cluster.elapsed, small.cluster.elapsed))
 		}
 		rows = append(rows, cells)
 	}
@@ -80,7 +84,8 @@ func (r *report) queryTable() string {
 // summaryTable has a row for each report.
 func summaryTable(reports []*report) string {
 	head := []string{
-		"workload", "scale", "shards", "right answers", "CPU s: one PostgreSQL", "cluster", "proxy", "busiest shard", "ratio: mean", "worst", "peak memory of the proxy",
+		"workload", "scale", "shards", "right answers", "CPU s: one PostgreSQL", "cluster", "proxy", "busiest shard",
+		"ratio: mean", "worst", "peak memory of the proxy",
 	}
 	if slices.ContainsFunc(reports, func(r *report) bool { return r.smaller != nil }) {
 		head = append(head, "growth: mean", "worst")

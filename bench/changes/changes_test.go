@@ -19,7 +19,9 @@ func TestChanges(t *testing.T) {
 	if err := run(t.Context(), &out, options{rows: 100, rounds: 1, mbytes: 1, light: 50 * time.Millisecond}); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"| 25 transactions of two rows on two shards | ", "\n| one stream | ", "a transaction of 1 MB", "| with a replication slot | "} {
+	for _, want := range []string{
+		"| 25 transactions of two rows on two shards | ", "\n| one stream | ", "a transaction of 1 MB", "| with a replication slot | ",
+	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in:\n%s", want, &out)
 		}

@@ -89,7 +89,8 @@ func (a *atuin) work(on int) action {
 	}
 }
 
-// synchronise asks where the series end, reads one record as the client does to check its key, uploads the new commands, and downloads those of the other computer.
+// synchronise asks where the series end, reads one record as the client does to check its key, uploads the new
+// commands, and downloads those of the other computer.
 func (a *account) synchronise(ctx context.Context, u user, on, commands int) error {
 	here, there := &a.computers[on], &a.computers[1-on]
 	var status struct{ Hosts map[string]map[string]int } // the last index by host and tag
@@ -125,7 +126,8 @@ func (a *account) upload(ctx context.Context, u user, from *computer, commands i
 	records := make([]object, commands)
 	for i := range records {
 		records[i] = object{
-			"id": randomUUID(u), "host": object{"id": from.host}, "tag": "history", "version": "v0", "idx": from.written, "timestamp": 1_770_000_000_000_000_000 + from.written,
+			"id": randomUUID(u), "host": object{"id": from.host}, "tag": "history", "version": "v0",
+			"idx": from.written, "timestamp": 1_770_000_000_000_000_000 + from.written,
 			"data": object{"data": "an encrypted command", "content_encryption_key": "its wrapped key"},
 		}
 		from.written++

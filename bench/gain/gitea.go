@@ -99,7 +99,8 @@ func (g *gitea) start(ctx context.Context, bin, dsn string) error {
 	file := filepath.Join(g.dir, "app.ini")
 	g.server, err = harness.StartApplication(ctx, func(host, port string) []string {
 		password, _ := db.User.Password()
-		unwritten = os.WriteFile(file, fmt.Appendf(nil, giteaSettings, me.Username, g.dir, host, port, db.Host, strings.TrimPrefix(db.Path, "/"), db.User.Username(), password), 0o600)
+		unwritten = os.WriteFile(file,
+			fmt.Appendf(nil, giteaSettings, me.Username, g.dir, host, port, db.Host, strings.TrimPrefix(db.Path, "/"), db.User.Username(), password), 0o600)
 		return []string{"PATH=" + bin + string(filepath.ListSeparator) + os.Getenv("PATH"), "HOME=" + g.dir, "USER=" + me.Username}
 	}, filepath.Join(bin, "gitea"), "web", "--config", file, "--work-path", g.dir)
 	if err := errors.Join(unwritten, err); err != nil {
@@ -146,7 +147,8 @@ func (g *gitea) mix() []request {
 		}},
 		{"label an issue", 3, func(ctx context.Context, u user) error {
 			d, n := &g.developers[u.index], u.IntN(giteaRepositories)
-			return d.call(ctx, http.MethodPost, fmt.Sprintf("%s/issues/%d/labels", repositoryPath(u.index, n), 1+u.IntN(giteaIssues)), object{"labels": []int{d.labels[n]}}, nil)
+			return d.call(ctx, http.MethodPost, fmt.Sprintf("%s/issues/%d/labels", repositoryPath(u.index, n), 1+u.IntN(giteaIssues)),
+				object{"labels": []int{d.labels[n]}}, nil)
 		}},
 		{"star a repository", 3, g.star},
 		{"list own repositories", 3, own(http.MethodGet, "/user/repos")},

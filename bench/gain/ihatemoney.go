@@ -57,7 +57,8 @@ func (m *iHateMoney) mix() []request {
 		{"edit a person", 1, func(ctx context.Context, u user) error {
 			b := &m.budgets[u.index]
 			i := u.IntN(len(b.persons))
-			return b.call(ctx, http.MethodPut, fmt.Sprint("/members/", b.persons[i]), object{"name": fmt.Sprint("Person ", i), "weight": fmt.Sprint(1 + u.IntN(3)), "activated": true}, nil)
+			return b.call(ctx, http.MethodPut, fmt.Sprint("/members/", b.persons[i]),
+				object{"name": fmt.Sprint("Person ", i), "weight": fmt.Sprint(1 + u.IntN(3)), "activated": true}, nil)
 		}},
 	}
 }

@@ -63,7 +63,8 @@ func parseOptions(args []string) (o options, err error) {
 	flags.IntVar(&o.requests, "requests", 8, "requests of each user")
 	flags.IntVar(&o.top, "top", 0, "print so many statements that the busiest shard executes most often; with -flat, so many statements of each case")
 	flags.BoolVar(&o.flat, "flat", false, "in place of applications, count the shards and statements of single everyday statements")
-	flags.BoolVar(&o.scale, "scale", false, "in place of gains, time migrations and a DBA's commands with few connections; -docs is then the folder of scale.md")
+	flags.BoolVar(&o.scale, "scale", false,
+		"in place of gains, time migrations and a DBA's commands with few connections; -docs is then the folder of scale.md")
 	flags.BoolVar(&o.advise, "advise", false, "count again after shardctl advise --apply, and print the predicted gains beside the measured ones")
 	if err := flags.Parse(args); err != nil {
 		return o, err

@@ -73,7 +73,8 @@ func (m *music) mix() []request {
 		{"royalties", 5, page("/royalties")},
 		{"edit a project", 4, func(ctx context.Context, u user) error {
 			a := &m.artists[u.index]
-			return a.call(ctx, http.MethodPatch, "/projects/"+pick(u, a.projects[:]).ID, object{"status": "mixing", "metadata": object{"bpm": 60 + u.IntN(100)}}, nil)
+			return a.call(ctx, http.MethodPatch, "/projects/"+pick(u, a.projects[:]).ID,
+				object{"status": "mixing", "metadata": object{"bpm": 60 + u.IntN(100)}}, nil)
 		}},
 		{"create a project", 3, func(ctx context.Context, u user) error { return m.createProject(ctx, u, new(project)) }},
 		{"change settings", 2, func(ctx context.Context, u user) error {

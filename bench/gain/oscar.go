@@ -114,7 +114,9 @@ func (o *oscar) checkOut(ctx context.Context, u user) error {
 		}
 	}
 	c.inBasket = 0
-	address := url.Values{"first_name": {"Ann"}, "last_name": {"Reader"}, "line1": {fmt.Sprint(1+u.index, " High Street")}, "line4": {"London"}, "postcode": {"N12 9ET"}}
+	address := url.Values{
+		"first_name": {"Ann"}, "last_name": {"Reader"}, "line1": {fmt.Sprint(1+u.index, " High Street")}, "line4": {"London"}, "postcode": {"N12 9ET"},
+	}
 	if _, err := c.submit(ctx, "/checkout/shipping-address/", address); err != nil {
 		return err
 	}

@@ -81,7 +81,8 @@ func (p *postGraphile) signUp(ctx context.Context, u user) error {
 
 func (p *postGraphile) addTask(ctx context.Context, u user) error {
 	m := &p.colleagues[u.index]
-	return m.create(ctx, &m.task, `createTask(input: {task: {projectId: %d, title: %q}}) { row: task { id } }`, m.project, pick(u, []string{"Plan", "Build", "Ship"}))
+	return m.create(ctx, &m.task, `createTask(input: {task: {projectId: %d, title: %q}}) { row: task { id } }`,
+		m.project, pick(u, []string{"Plan", "Build", "Ship"}))
 }
 
 func (p *postGraphile) addNote(ctx context.Context, u user) error {

@@ -15,7 +15,8 @@ import (
 
 func gainTable(all []result) string {
 	var b strings.Builder
-	b.WriteString("| application | shards | users | requests | statements: one PostgreSQL | all shards | the busiest shard | gain |\n|---|---|---|---|---|---|---|---|\n")
+	b.WriteString("| application | shards | users | requests | statements: one PostgreSQL | all shards | the busiest shard | gain |\n" +
+		"|---|---|---|---|---|---|---|---|\n")
 	for _, r := range all {
 		fmt.Fprintf(&b, "| %s | %d | %d | %d | %d | %d | %d | **%.1f** |\n",
 			r.application, r.shards, r.users, r.requests, r.before.plain.statements, r.before.total(), r.before.busiest().statements, r.before.gain())
@@ -28,7 +29,8 @@ func adviceTable(all []result) string {
 	var b strings.Builder
 	b.WriteString("| application | shards | gain before | predicted | steps | gain after the advice | predicted |\n|---|---|---|---|---|---|---|\n")
 	for _, r := range all {
-		fmt.Fprintf(&b, "| %s | %d | %.1f | %.1f | %d | **%.1f** | %.1f |\n", r.application, r.shards, r.before.gain(), r.before.predicted, r.steps, r.after.gain(), r.after.predicted)
+		fmt.Fprintf(&b, "| %s | %d | %.1f | %.1f | %d | **%.1f** | %.1f |\n",
+			r.application, r.shards, r.before.gain(), r.before.predicted, r.steps, r.after.gain(), r.after.predicted)
 	}
 	return b.String()
 }

@@ -266,7 +266,8 @@ func (r *scaleRun) timeWrites(ctx context.Context, report func(float64) bool) er
 	defer conn.Close(ctx)
 	for id := 1; ; id++ {
 		began := time.Now()
-		if _, err := conn.Exec(ctx, "UPDATE users SET balance = balance + 1 WHERE id = $1", id); err != nil || !report(float64(time.Since(began).Milliseconds())) {
+		if _, err := conn.Exec(ctx, "UPDATE users SET balance = balance + 1 WHERE id = $1", id); err != nil ||
+			!report(float64(time.Since(began).Milliseconds())) {
 			return err
 		}
 	}

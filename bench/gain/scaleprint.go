@@ -70,7 +70,9 @@ func drawScale(sizes []int, all [][]figure) plot.Plot {
 		p.YTicks = append(p.YTicks, plot.Tick{At: seconds, Name: fmt.Sprint(seconds, " s")})
 	}
 	for row, f := range all[0] {
-		if !slices.Contains([]string{"a migration of 20 statements", "a write of a reference table", "count(*)", "restore-point", "shard add", "doctor"}, f.name) {
+		if !slices.Contains([]string{
+			"a migration of 20 statements", "a write of a reference table", "count(*)", "restore-point", "shard add", "doctor",
+		}, f.name) {
 			continue
 		}
 		line := plot.Line{Name: f.name}

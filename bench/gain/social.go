@@ -54,7 +54,8 @@ func (s *social) stop() error {
 func (s *social) setUp() []step {
 	steps := []step{
 		{inTurn: true, do: func(ctx context.Context, u user) error {
-			return s.pool.QueryRow(ctx, "INSERT INTO users (email, name) VALUES ($1, $2) RETURNING id", u.email(), fmt.Sprint("User ", u.index)).Scan(&s.members[u.index].id)
+			return s.pool.QueryRow(ctx, "INSERT INTO users (email, name) VALUES ($1, $2) RETURNING id", u.email(),
+				fmt.Sprint("User ", u.index)).Scan(&s.members[u.index].id)
 		}},
 		{do: func(ctx context.Context, u user) error {
 			m := &s.members[u.index]
@@ -78,7 +79,8 @@ func (s *social) setUp() []step {
 func (s *social) mix() []request {
 	mix := []request{
 		{"feed", 25, func(ctx context.Context, u user) error {
-			return s.needRows(ctx, `SELECT p.id, p.body, p.created_at, a.name FROM follows f JOIN posts p ON p.user_id = f.followed_id JOIN users a ON a.id = p.user_id
+			return s.needRows(ctx,
+				`SELECT p.id, p.body, p.created_at, a.name FROM follows f JOIN posts p ON p.user_id = f.followed_id JOIN users a ON a.id = p.user_id
 				WHERE f.user_id = $1 ORDER BY p.id DESC LIMIT 20`, s.members[u.index].id)
 		}},
 		{"open a post", 20, func(ctx context.Context, u user) error {

@@ -88,7 +88,8 @@ func (w *wger) mix() []request {
 		}},
 		{"edit a meal", 1, func(ctx context.Context, u user) error {
 			a := &w.athletes[u.index]
-			return a.call(ctx, http.MethodPatch, fmt.Sprintf("/meal/%d/", pick(u, a.meals[:])), object{"plan": a.plan, "name": fmt.Sprint("Meal ", u.IntN(100))}, nil)
+			return a.call(ctx, http.MethodPatch, fmt.Sprintf("/meal/%d/", pick(u, a.meals[:])),
+				object{"plan": a.plan, "name": fmt.Sprint("Meal ", u.IntN(100))}, nil)
 		}},
 	}
 }
@@ -146,7 +147,8 @@ func (w *wger) addCategory(ctx context.Context, u user) error {
 
 func (w *wger) logSet(ctx context.Context, u user) error {
 	a := &w.athletes[u.index]
-	return a.add(ctx, "workoutlog", object{"workout": a.workout, "exercise_base": catalogueID(u), "reps": 10, "weight": 20 + u.IntN(60), "date": a.nextDate()}, nil)
+	return a.add(ctx, "workoutlog",
+		object{"workout": a.workout, "exercise_base": catalogueID(u), "reps": 10, "weight": 20 + u.IntN(60), "date": a.nextDate()}, nil)
 }
 
 func (w *wger) logFood(ctx context.Context, u user) error {

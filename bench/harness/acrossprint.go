@@ -43,11 +43,13 @@ func (a *across) tables() string {
 			return fmt.Sprintf("%.2f (%.2f, %.2f), %s", r.P50, r.Slowest, r.Direct, cpu)
 		}))
 	}
-	line("\nA transaction of one client, committed in one phase and in two, with every commit on disk:\n\n| | p50 ms | a client that does it without a proxy | CPU µs |\n|---|---|---|---|")
+	line("\nA transaction of one client, committed in one phase and in two, with every commit on disk:\n\n" +
+		"| | p50 ms | a client that does it without a proxy | CPU µs |\n|---|---|---|---|")
 	for _, w := range a.Writes {
 		line("| %s, of %d | %.2f | %.2f | %.0f |", w.What, w.Shards, w.P50, w.Direct, w.CPU)
 	}
-	line("\nTPC-B (`pgbench -b tpcb-like`), whose accounts, branches, tellers and history are each on shards of their own:\n\n| clients | | TPS | p50 ms | p99 ms | CPU µs | failed |\n|---|---|---|---|---|---|---|")
+	line("\nTPC-B (`pgbench -b tpcb-like`), whose accounts, branches, tellers and history are each on shards of their own:\n" +
+		"\n| clients | | TPS | p50 ms | p99 ms | CPU µs | failed |\n|---|---|---|---|---|---|---|")
 	for _, c := range a.TPCB {
 		line("| %d | %s | %.0f | %.2f | %.2f | %s | %d |", c.Clients, c.Target, c.TPS, c.P50, c.P99, figure(c.CPU, "%.0f"), c.Failed)
 	}

@@ -11,7 +11,8 @@ import (
 // step is what some shards are sent at the same time, by the number of the shard; "" is nothing. The next step begins when all have answered.
 type step []string
 
-// repeatDirect runs steps on the n shards for the window, without a proxy, and gives the median of their time in ms. That is about the least that any proxy needs on this machine.
+// repeatDirect runs steps on the n shards for the window, without a proxy, and gives the median of their time in ms.
+// That is about the least that any proxy needs on this machine.
 func repeatDirect(ctx context.Context, e *environment, n int, window time.Duration, steps ...step) (float64, error) {
 	clients := make([]*client, n)
 	for i := range clients {

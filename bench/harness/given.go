@@ -153,7 +153,8 @@ func checkAccounts(ctx context.Context, at endpoint, serverPort int) error {
 		case err != nil:
 			return fmt.Errorf("read account %d: %w", aid, err)
 		case len(results) != 1 || len(results[0].Rows) != 1:
-			return fmt.Errorf("the read of account %d does not give one row: each shard must be database %s, and the shard key pgbench_accounts.aid", aid, wholeDatabase)
+			return fmt.Errorf("the read of account %d does not give one row: each shard must be database %s, and the shard key pgbench_accounts.aid",
+				aid, wholeDatabase)
 		case string(results[0].Rows[0][0]) != strconv.Itoa(serverPort):
 			return fmt.Errorf("it connects to a server with port %s, and the harness's has %d", results[0].Rows[0][0], serverPort)
 		}

@@ -46,10 +46,11 @@ func parseOptions(args []string) (*options, error) {
 	}
 	targets := flags.String("targets", strings.Join(names, ","), "what to measure; a shardproxy that is not built is left out")
 	var given []string
-	flags.Func("target", "also measure a proxy that you start, given as `name=host:port,pid`; pid may be the path of a pid file; repeatable", func(value string) error {
-		given = append(given, value)
-		return nil
-	})
+	flags.Func("target", "also measure a proxy that you start, given as `name=host:port,pid`; pid may be the path of a pid file; repeatable",
+		func(value string) error {
+			given = append(given, value)
+			return nil
+		})
 	port := flags.Int("port", 0, "port of 127.0.0.1 for the harness's PostgreSQL, to which a -target connects; 0: a free one")
 	modes := flags.String("modes", strings.Join(allModes, ","), "pgbench's query modes")
 	clients := flags.String("clients", "1,8,64", "numbers of pgbench's clients")
@@ -72,7 +73,8 @@ func parseOptions(args []string) (*options, error) {
 	o := &options{
 		modes:  list(*modes),
 		window: time.Duration(*seconds * float64(time.Second)),
-		rounds: *rounds, patience: *patience, scale: *scale, pool: *pool, tls: *tls, port: *port, large: *large, shardproxy: *binary, out: *out, docs: *docs, replicas: *replicas,
+		rounds: *rounds, patience: *patience, scale: *scale, pool: *pool, tls: *tls, port: *port, large: *large,
+		shardproxy: *binary, out: *out, docs: *docs, replicas: *replicas,
 	}
 	for _, name := range list(*targets) {
 		i := slices.Index(names, name)

@@ -130,7 +130,8 @@ func measureReplicas(ctx context.Context, e *environment, opts *options) (table 
 	}
 	var b strings.Builder
 	m := thisMachine()
-	fmt.Fprintf(&b, "One primary and %d replicas on one machine (%d × %s), so the replicas add no power to it.\n\n| clients do | clients | `shardproxy.read` | reads by replicas | TPS | p50 ms | p99 ms | CPU µs of the proxy |\n|---|---|---|---|---|---|---|---|\n",
+	fmt.Fprintf(&b, "One primary and %d replicas on one machine (%d × %s), so the replicas add no power to it.\n"+
+		"\n| clients do | clients | `shardproxy.read` | reads by replicas | TPS | p50 ms | p99 ms | CPU µs of the proxy |\n|---|---|---|---|---|---|---|---|\n",
 		len(replicas), m.CPUs, m.Model)
 	for _, one := range replicaLoads {
 		before := make(map[string][2]float64)

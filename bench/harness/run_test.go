@@ -54,7 +54,9 @@ func TestRunInterrupted(t *testing.T) {
 	}
 	out := filepath.Join(t.TempDir(), "results.json")
 	temp := tempFolder(t)
-	opts, err := parseOptions([]string{"-targets", "relay", "-clients", "1", "-seconds", "600", "-scale", "1", "-idle", "", "-large", "0", "-quiet", "0s", "-out", out})
+	opts, err := parseOptions([]string{
+		"-targets", "relay", "-clients", "1", "-seconds", "600", "-scale", "1", "-idle", "", "-large", "0", "-quiet", "0s", "-out", out,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -89,7 +89,8 @@ func (c *cluster) fill(ctx context.Context, rows int) error {
 	defer conn.Close(context.WithoutCancel(ctx))
 	for _, sql := range []string{
 		"CREATE TABLE accounts (user_id bigint PRIMARY KEY, n bigint NOT NULL, pad text NOT NULL)",
-		"CREATE TABLE entries (user_id bigint REFERENCES accounts, id bigint, at timestamptz NOT NULL DEFAULT now(), amount numeric NOT NULL, note text, PRIMARY KEY (user_id, id))",
+		"CREATE TABLE entries (user_id bigint REFERENCES accounts, id bigint, at timestamptz NOT NULL DEFAULT now(), " +
+			"amount numeric NOT NULL, note text, PRIMARY KEY (user_id, id))",
 		"CREATE INDEX ON entries (at)",
 	} {
 		if _, err := conn.Exec(ctx, sql); err != nil {

@@ -44,7 +44,8 @@ func TestMoves(t *testing.T) {
 		}
 	}
 	written, err := os.ReadFile(page)
-	if err != nil || !strings.Contains(string(written), "| … flip | ") || !strings.Contains(string(written), "| the mover | ") || !strings.HasSuffix(string(written), figuresEnd+"\nbelow\n") {
+	if err != nil || !strings.Contains(string(written), "| … flip | ") || !strings.Contains(string(written), "| the mover | ") ||
+		!strings.HasSuffix(string(written), figuresEnd+"\nbelow\n") {
 		t.Errorf("%v\n%s", err, written)
 	}
 	svg, err := os.ReadFile(filepath.Join(dir, "moves.svg"))
@@ -54,7 +55,8 @@ func TestMoves(t *testing.T) {
 }
 
 func TestCutoverIsFelt(t *testing.T) {
-	const line = `time=2026-11-24T13:55:01.050Z level=INFO msg=cutover move=7 source=s1 target=s2 flips=1 reason="" pause=40ms hold=23.19ms narrow=1.08ms flip=330µs`
+	const line = `time=2026-11-24T13:55:01.050Z level=INFO msg=cutover move=7 source=s1 target=s2 flips=1 ` +
+		`reason="" pause=40ms hold=23.19ms narrow=1.08ms flip=330µs`
 	one, at, err := parseCutover(line)
 	if err != nil || one.Move != "7" || one.Pause != 40 || one.Back || one.Parts["flip"] != 0.33 || len(one.Parts) != 3 {
 		t.Fatalf("%+v, %v", one, err)

@@ -102,7 +102,8 @@ func run(ctx context.Context, out io.Writer, args []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, plain.Stop()) }()
-	cluster, err := harness.StartCluster(ctx, harness.Options{Binary: o.binary, Shards: o.shards, Args: append(placementFlags(o.workloads), "--servers", strconv.Itoa(o.shards))})
+	cluster, err := harness.StartCluster(ctx,
+		harness.Options{Binary: o.binary, Shards: o.shards, Args: append(placementFlags(o.workloads), "--servers", strconv.Itoa(o.shards))})
 	if err != nil {
 		return err
 	}

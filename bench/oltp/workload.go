@@ -62,7 +62,8 @@ func drive(ctx context.Context, program, prefix, dsn string, args ...string) (st
 	if err != nil {
 		return "", err
 	}
-	args = append(args, prefix+"host="+c.Host, prefix+"port="+strconv.Itoa(int(c.Port)), prefix+"user="+c.User, prefix+"password="+c.Password, prefix+"db="+c.Database)
+	args = append(args, prefix+"host="+c.Host, prefix+"port="+strconv.Itoa(int(c.Port)), prefix+"user="+c.User,
+		prefix+"password="+c.Password, prefix+"db="+c.Database)
 	out, err := harness.Run(ctx, patience, "", nil, program, args...)
 	if err != nil {
 		err = fmt.Errorf("%w\n%s", err, out)
@@ -86,7 +87,9 @@ func tpcc() workload {
 			return err
 		}
 		out, err := drive(ctx, filepath.Join(dir, "go-tpc"), "--", dsn,
-			append([]string{"tpcc", "--driver=postgres", "--conn-params=sslmode=disable", "--warehouses=" + strconv.Itoa(o.shards), "--threads=" + strconv.Itoa(o.clients)}, args...)...)
+			append([]string{
+				"tpcc", "--driver=postgres", "--conn-params=sslmode=disable", "--warehouses=" + strconv.Itoa(o.shards), "--threads=" + strconv.Itoa(o.clients),
+			}, args...)...)
 		if err == nil && strings.Contains(out, "failed") { // its exit code does not tell
 			return fmt.Errorf("go-tpc %s: %s", args[0], out)
 		}
@@ -95,13 +98,22 @@ func tpcc() workload {
 	return workload{
 		name: "tpcc", unit: "transaction", units: 3000,
 		tables: []table{
-			{"warehouse", "w_id"}, {"district", "d_w_id"}, {"customer", "c_w_id"}, {"history", "h_w_id"}, {"new_order", "no_w_id"}, {"orders", "o_w_id"}, {"order_line", "ol_w_id"}, {"stock", "s_w_id"}, {"item", ""},
+			{"warehouse", "w_id"},
+			{"district", "d_w_id"},
+			{"customer", "c_w_id"},
+			{"history", "h_w_id"},
+			{"new_order", "no_w_id"},
+			{"orders", "o_w_id"},
+			{"order_line", "ol_w_id"},
+			{"stock", "s_w_id"},
+			{"item", ""},
 		},
 		load: func(ctx context.Context, o options, dsn string) error {
 			return command(ctx, o, dsn, "prepare", "--no-check")
 		},
 		check: func(ctx context.Context, o options, dsn string) error {
-			if err := psql(ctx, dsn, "CREATE INDEX ON history (h_c_w_id, h_c_d_id, h_c_id); ANALYZE history"); err != nil { // the check reads each customer's payments
+			if err := psql(ctx, dsn, "CREATE INDEX ON history (h_c_w_id, h_c_d_id, h_c_id); ANALYZE history"); err != nil {
+				// the check reads each customer's payments
 				return err
 			}
 			return command(ctx, o, dsn, "check")

@@ -23,7 +23,9 @@ func TestScale(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"above\n" + figuresBegin + "\n| shards, each with 3 nodes | 10 | 100 |\n|---|---|---|\n", "| memory of the map | ", figuresEnd + "\nbelow\n"} {
+	for _, want := range []string{
+		"above\n" + figuresBegin + "\n| shards, each with 3 nodes | 10 | 100 |\n|---|---|---|\n", "| memory of the map | ", figuresEnd + "\nbelow\n",
+	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}

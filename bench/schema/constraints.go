@@ -95,19 +95,32 @@ func (s size) comparisons() []comparison {
 	const own, read = "INSERT INTO notes VALUES ($p, $r)", "SELECT n FROM people WHERE user_id = $p" // on the shard of the track
 	return []comparison{
 		{
-			what: "a sign-up: `INSERT INTO users (email)`", with: "a transaction that updates rows of two shards", work: sql("INSERT INTO users (email) VALUES ('new$r')"),
+			what: "a sign-up: `INSERT INTO users (email)`", with: "a transaction that updates rows of two shards",
+			work: sql("INSERT INTO users (email) VALUES ('new$r')"),
 			base: sql("BEGIN", "UPDATE people SET n = 1 WHERE user_id = $u", "UPDATE people SET n = 1 WHERE user_id = $o", "COMMIT"),
 		},
-		{what: "`SELECT … WHERE email = …`", with: "`WHERE id = …`", work: sql("SELECT * FROM users WHERE email = 'u$u'"), base: sql("SELECT * FROM users WHERE id = $u")},
-		{what: "`UPDATE` of another column", with: "no unique column", work: sql("UPDATE users SET n = $r WHERE id = $u"), base: sql("UPDATE people SET n = $r WHERE user_id = $u")},
+		{
+			what: "`SELECT … WHERE email = …`", with: "`WHERE id = …`", work: sql("SELECT * FROM users WHERE email = 'u$u'"),
+			base: sql("SELECT * FROM users WHERE id = $u"),
+		},
+		{
+			what: "`UPDATE` of another column", with: "no unique column", work: sql("UPDATE users SET n = $r WHERE id = $u"),
+			base: sql("UPDATE people SET n = $r WHERE user_id = $u"),
+		},
 		{
 			what: fmt.Sprintf("the same for %d rows", people), with: "no unique column", bulk: true,
 			work: sql(fmt.Sprintf("UPDATE users SET n = $r WHERE id <= %d", people)), base: sql("UPDATE people SET n = $r"),
 		},
-		{what: fmt.Sprintf("`COPY` of %d rows", copied), with: "no unique column", work: copying("copied_unique", copied), base: copying("copied", copied), bulk: true},
+		{
+			what: fmt.Sprintf("`COPY` of %d rows", copied), with: "no unique column", work: copying("copied_unique", copied),
+			base: copying("copied", copied), bulk: true,
+		},
 		{what: "`INSERT` of a child row with a known parent", with: "no foreign key", work: sql(track), base: sql(own)},
 		{what: "the same within a transaction", with: "no foreign key", work: sql("BEGIN", track, "COMMIT"), base: sql("BEGIN", own, "COMMIT")},
-		{what: "the same after a read on its shard", with: "no foreign key", work: sql("BEGIN", read, track, "COMMIT"), base: sql("BEGIN", read, own, "COMMIT")},
+		{
+			what: "the same after a read on its shard", with: "no foreign key", work: sql("BEGIN", read, track, "COMMIT"),
+			base: sql("BEGIN", read, own, "COMMIT"),
+		},
 		{what: "`INSERT` of a row that refers to a known row of another shard", with: "no foreign key", work: sql(like), base: sql(note)},
 		{what: "the same within a transaction", with: "no foreign key", work: sql("BEGIN", like, "COMMIT"), base: sql("BEGIN", note, "COMMIT")},
 	}

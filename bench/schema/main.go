@@ -1,4 +1,5 @@
-// Command schema measures how long schema changes take, and what migrations of applications and constraints cost, through shardproxy, and on one plain PostgreSQL.
+// Command schema measures how long schema changes take, and what migrations of applications and constraints cost,
+// through shardproxy, and on one plain PostgreSQL.
 //
 //	go run ./bench/schema -docs docs/reference
 //	go run ./bench/schema -migrations miniflux,django,gitea -docs docs/reference
@@ -47,7 +48,8 @@ func main() {
 	flag.StringVar(&o.sizes, "tables", "0,5000", "how many further tables the schema has")
 	flag.BoolVar(&o.constraints, "constraints", false, "measure reads and writes with unique values and foreign keys, not schema changes")
 	flag.IntVar(&o.copied, "copy", 1_000_000, "with -constraints: rows of a COPY; the other tables have a tenth")
-	flag.StringVar(&o.migrations, "migrations", "", "measure the CPU time of the migrations of these applications, each on a new cluster: miniflux, django, gitea")
+	flag.StringVar(&o.migrations, "migrations", "",
+		"measure the CPU time of the migrations of these applications, each on a new cluster: miniflux, django, gitea")
 	flag.IntVar(&o.runs, "runs", 3, "with -migrations: runs of each application")
 	flag.StringVar(&o.binary, "binary", "", "the program shardproxy; without it, it is built")
 	flag.Parse()

@@ -36,7 +36,8 @@ var migrations = []migration{
 		return err
 	}},
 	{"Django", apps.InstallDjango, func(ctx context.Context, python, dsn string) error {
-		_, err := harness.Run(ctx, migrationPatience, "", []string{"DATABASE_URL=" + dsn}, python, "-m", "django", "migrate", "--run-syncdb", "--settings=guardian.testapp.testsettings")
+		_, err := harness.Run(ctx, migrationPatience, "", []string{"DATABASE_URL=" + dsn}, python, "-m", "django",
+			"migrate", "--run-syncdb", "--settings=guardian.testapp.testsettings")
 		return err
 	}},
 	{"Gitea", apps.InstallGitea, migrateGitea},
@@ -70,7 +71,8 @@ func migrateGitea(ctx context.Context, bin, dsn string) error {
 	defer os.RemoveAll(dir)
 	password, _ := db.User.Password()
 	file := filepath.Join(dir, "app.ini")
-	if err := os.WriteFile(file, fmt.Appendf(nil, giteaSettings, me.Username, db.Host, strings.TrimPrefix(db.Path, "/"), db.User.Username(), password), 0o600); err != nil {
+	if err := os.WriteFile(file, fmt.Appendf(nil, giteaSettings, me.Username, db.Host, strings.TrimPrefix(db.Path, "/"), db.User.Username(), password),
+		0o600); err != nil {
 		return err
 	}
 	env := []string{"PATH=" + bin + string(filepath.ListSeparator) + os.Getenv("PATH"), "HOME=" + dir, "USER=" + me.Username}
@@ -112,7 +114,8 @@ func measureMigrations(ctx context.Context, list []migration, o options) (string
 			return "", err
 		}
 	}
-	table := fmt.Sprintf("| CPU time, ms | one PostgreSQL | proxy | catalog | first shard | each other shard | all, on %d shards | for each shard |\n|---|---|---|---|---|---|---|---|\n", o.shards)
+	table := fmt.Sprintf("| CPU time, ms | one PostgreSQL | proxy | catalog | first shard | each other shard | all, on %d shards | for each shard |\n"+
+		"|---|---|---|---|---|---|---|---|\n", o.shards)
 	for _, m := range list {
 		installed, err := m.install(ctx)
 		if err != nil {
@@ -131,7 +134,8 @@ func measureMigrations(ctx context.Context, list []migration, o options) (string
 		}
 		slices.SortFunc(costs, func(a, b migrationCost) int { return cmp.Compare(a.ratio(), b.ratio()) })
 		c := costs[len(costs)/2]
-		table += fmt.Sprintf("| %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f = %.1f × | %.1f × |\n", m.name, ms(c.plain), ms(c.cluster.Proxy), ms(c.cluster.Catalog),
+		table += fmt.Sprintf("| %s | %.0f | %.0f | %.0f | %.0f | %.0f | %.0f = %.1f × | %.1f × |\n",
+			m.name, ms(c.plain), ms(c.cluster.Proxy), ms(c.cluster.Catalog),
 			ms(c.cluster.Shards[0]), ms(c.cluster.EachOther()), ms(c.cluster.Total()), c.ratio(), c.ratio()/float64(o.shards))
 	}
 	return table, nil

@@ -208,7 +208,9 @@ func TestWatcher(t *testing.T) {
 	w.create("s3", "one_s3")
 	var log bytes.Buffer
 	limits, mine := Limits{Alarm: 2 << 20}, true
-	watcher := &Watcher{Cluster: w.Cluster, Limits: func() Limits { return limits }, Mine: func() bool { return mine }, Log: slog.New(slog.NewTextHandler(&log, nil))}
+	watcher := &Watcher{
+		Cluster: w.Cluster, Limits: func() Limits { return limits }, Mine: func() bool { return mine }, Log: slog.New(slog.NewTextHandler(&log, nil)),
+	}
 	look := func(want string) {
 		t.Helper()
 		watcher.look(ctx)

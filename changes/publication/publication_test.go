@@ -29,7 +29,8 @@ func TestDifferencesMakeDatabasesAlike(t *testing.T) {
 		CREATE PUBLICATION given; CREATE ROLE "Heir"; ALTER PUBLICATION given OWNER TO "Heir"; ALTER PUBLICATION alone OWNER TO "Heir";
 		CREATE PUBLICATION shardproxy_move_7 FOR TABLE users;`
 	if pgtest.Major(t) >= 15 {
-		published += `CREATE PUBLICATION filtered FOR TABLE users (id, "Name") WHERE (at > '2020-03-04 05:06+00' AND "Name" <> 'it''s 5%'), child WHERE (id > 0);
+		published += `CREATE PUBLICATION filtered FOR TABLE users (id, "Name") ` +
+			`WHERE (at > '2020-03-04 05:06+00' AND "Name" <> 'it''s 5%'), child WHERE (id > 0);
 			CREATE PUBLICATION schemas FOR TABLES IN SCHEMA "Odd one", other; CREATE PUBLICATION mixed FOR TABLES IN SCHEMA "Odd one", TABLE users;`
 	}
 	if pgtest.Major(t) >= 18 {

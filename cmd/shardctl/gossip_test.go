@@ -20,7 +20,8 @@ func TestGossipKeys(t *testing.T) {
 	if err := os.WriteFile(file, []byte(key+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const dead = "! shardctl: warning: peer p3 is dead for this proxy and was not told. If it only is cut off, restart it with the same gossip.keys as the others.\n"
+	const dead = "! shardctl: warning: peer p3 is dead for this proxy and was not told. " +
+		"If it only is cut off, restart it with the same gossip.keys as the others.\n"
 	for _, test := range []struct {
 		in, args string
 		status   int
@@ -34,15 +35,33 @@ func TestGossipKeys(t *testing.T) {
   {"peer": "p2", "fingerprint": "` + second + `", "in_use": "no", "error": null}
 ]
 `},
-		{"", "gossip keys use " + second, 0, dead + "PEER  FINGERPRINT       IN_USE  ERROR\np1    " + second + "  yes     -\np1    " + first + "  no      -\np2    " + second + "  yes     -\np2    " + first + "  no      -\n"},
-		{"", "gossip keys remove " + second, 1, "! shardctl: gossip: nothing was done: p1 uses the key (SQLSTATE 55000). First GOSSIP KEY ADD, then GOSSIP KEY USE, then GOSSIP KEY REMOVE of the old key, each until SHOW GOSSIP KEYS has no errors.\n"},
-		{"", "gossip keys remove " + first, 0, dead + "PEER  FINGERPRINT       IN_USE  ERROR\np1    " + second + "  yes     -\np2    " + second + "  yes     -\n"},
-		{"", "gossip keys use nonsense", 1, "! shardctl: gossip: the key is not in the ring; add it first (SQLSTATE 55000). SHOW GOSSIP KEYS lists the fingerprints.\n"},
+		{
+			"", "gossip keys use " + second, 0, dead + "PEER  FINGERPRINT       IN_USE  ERROR\n" +
+				"p1    " + second + "  yes     -\np1    " + first + "  no      -\np2    " + second + "  yes     -\np2    " + first + "  no      -\n",
+		},
+		{
+			"", "gossip keys remove " + second, 1, "! shardctl: gossip: nothing was done: p1 uses the key (SQLSTATE 55000). " +
+				"First GOSSIP KEY ADD, then GOSSIP KEY USE, then GOSSIP KEY REMOVE of the old key, each until SHOW GOSSIP KEYS has no errors.\n",
+		},
+		{
+			"", "gossip keys remove " + first, 0,
+			dead + "PEER  FINGERPRINT       IN_USE  ERROR\np1    " + second + "  yes     -\np2    " + second + "  yes     -\n",
+		},
+		{
+			"", "gossip keys use nonsense", 1,
+			"! shardctl: gossip: the key is not in the ring; add it first (SQLSTATE 55000). SHOW GOSSIP KEYS lists the fingerprints.\n",
+		},
 		{"", "gossip keys add", 2, "! shardctl: -f is missing: the file with the key; see `shardctl gossip keys add --help`\n"},
 		{"", "gossip keys add " + key, 2, "! shardctl: the form is `shardctl gossip keys add -f FILE [flags]`; see `shardctl gossip keys add --help`\n"},
-		{"short", "gossip keys add -f -", 1, "! shardctl: GOSSIP KEY ADD: the key is not the base64 of 16, 24 or 32 bytes (SQLSTATE 42601). The form is GOSSIP KEY ADD 'key'.\n"},
+		{
+			"short", "gossip keys add -f -", 1,
+			"! shardctl: GOSSIP KEY ADD: the key is not the base64 of 16, 24 or 32 bytes (SQLSTATE 42601). The form is GOSSIP KEY ADD 'key'.\n",
+		},
 		{"", "gossip keys", 2, "! shardctl: a command is missing behind shardctl gossip keys; see `shardctl gossip keys --help`\n"},
-		{"", "gossip keys list --dsn " + c.DSN("watcher"), 0, "PEER  FINGERPRINT       IN_USE  ERROR\np1    " + second + "  yes     -\np2    " + second + "  yes     -\n"},
+		{
+			"", "gossip keys list --dsn " + c.DSN("watcher"), 0,
+			"PEER  FINGERPRINT       IN_USE  ERROR\np1    " + second + "  yes     -\np2    " + second + "  yes     -\n",
+		},
 	} {
 		out, errOut, status := ctl(t, test.in, strings.Fields(test.args)...)
 		got := ""
@@ -60,7 +79,8 @@ func TestGossipKeys(t *testing.T) {
 		t.Errorf("completion of gossip keys use = %q, want %s", out, second)
 	}
 	alone := admintest.Start(t, testSnapshot(t), false)
-	if _, errOut, status := ctl(t, "", "gossip", "keys", "list", "--dsn", alone.DSN("admin")); status != exitError || !strings.Contains(errOut, "runs without gossip") {
+	if _, errOut, status := ctl(t, "", "gossip", "keys", "list", "--dsn", alone.DSN("admin")); status != exitError ||
+		!strings.Contains(errOut, "runs without gossip") {
 		t.Errorf("gossip keys list without gossip = status %d, %s, want %d", status, errOut, exitError)
 	}
 	if out := must(t, "", "gossip", "keys", "--help"); !strings.Contains(out, "openssl rand -base64 32") {

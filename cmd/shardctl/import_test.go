@@ -52,7 +52,8 @@ func TestImportIntoCluster(t *testing.T) {
 		t.Errorf("import --yes = status %d\n%s, want 0\n%s", status, out, want)
 	}
 	var what string
-	if err := conn.QueryRow(t.Context(), "SELECT what FROM shardproxy.changes WHERE epoch = 2").Scan(&what); err != nil || !strings.HasPrefix(what, "remove node h2") {
+	if err := conn.QueryRow(t.Context(), "SELECT what FROM shardproxy.changes WHERE epoch = 2").Scan(&what); err != nil ||
+		!strings.HasPrefix(what, "remove node h2") {
 		t.Errorf("the catalog's log has %q, %v, want the removed node", what, err)
 	}
 
@@ -96,7 +97,8 @@ func TestImportIntoCluster(t *testing.T) {
 func TestMigrateOnly(t *testing.T) {
 	dsn, conn := emptyDatabase(t)
 	t.Setenv("SHARDCTL_CATALOG", dsn)
-	if got := must(t, "", "init", "--migrate-only"); !strings.HasPrefix(got, "the catalog is of version ") || !strings.HasSuffix(got, " now, it was of version 0\n") {
+	if got := must(t, "", "init", "--migrate-only"); !strings.HasPrefix(got, "the catalog is of version ") ||
+		!strings.HasSuffix(got, " now, it was of version 0\n") {
 		t.Errorf("init --migrate-only of an empty database = %s, want a new version", got)
 	}
 	if got := must(t, "", "init", "--migrate-only"); !strings.HasSuffix(got, " already\n") {

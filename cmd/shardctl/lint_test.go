@@ -25,10 +25,14 @@ func TestLintSources(t *testing.T) {
 	for _, test := range []struct{ name, text, want string }{
 		{"a log", log, "SELECT * FROM t\nWHERE a = $1 (1, 1.75)|SELECT $1, $2 (1, 3)|COMMIT (1, 0)"},
 		{
-			"a csvlog", head + `LOG,00000,"duration: 2 ms  statement: SELECT ""A""` + "\n" + `FROM t",,,,,,,,,"psql","client backend",,0` + "\n" + head + `ERROR,22012,"division by zero",,,,,,"SELECT 1/0",,,"psql","client backend",,0` + "\n",
+			"a csvlog", head + `LOG,00000,"duration: 2 ms  statement: SELECT ""A""` + "\n" + `FROM t",,,,,,,,,"psql","client backend",,0` +
+				"\n" + head + `ERROR,22012,"division by zero",,,,,,"SELECT 1/0",,,"psql","client backend",,0` + "\n",
 			"SELECT \"A\"\nFROM t (1, 2)",
 		},
-		{"SQL", "SELECT 1; -- one; two\nSELECT\n2;\n\\d t\nCOPY t FROM stdin;\n1;\t2\n\\.\n\nCOPY t FROM stdin;\nBEGIN", "SELECT $1 (1, 0)|-- one; two\nSELECT\n$1 (1, 0)|COPY t FROM stdin (2, 0)|BEGIN (1, 0)"},
+		{
+			"SQL", "SELECT 1; -- one; two\nSELECT\n2;\n\\d t\nCOPY t FROM stdin;\n1;\t2\n\\.\n\nCOPY t FROM stdin;\nBEGIN",
+			"SELECT $1 (1, 0)|-- one; two\nSELECT\n$1 (1, 0)|COPY t FROM stdin (2, 0)|BEGIN (1, 0)",
+		},
 		{"lines", "SELECT 1\n\nSELECT 2\nBEGIN\n", "SELECT $1 (2, 0)|BEGIN (1, 0)"},
 		{"one statement of several lines", "SELECT 1\nFROM t", "SELECT $1\nFROM t (1, 0)"},
 		{"nothing", "", ""},

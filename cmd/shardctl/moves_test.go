@@ -39,7 +39,8 @@ func TestMoves(t *testing.T) {
 load       s1: 50.00 % now, 25.00 % afterwards
 load       s2: 50.00 % now, 75.00 % afterwards
 `, "", 0)
-	run("moves", "ID  KIND  SOURCE  TARGET  PHASE  BACK  PAUSED  PERCENT  ROWS  MB  MB_PER_S  LAG_BYTES  ETA  PAUSE_MS  THROTTLE  ALARM  BLOCKERS  ERROR  STALLED\n", "", 0)
+	run("moves", "ID  KIND  SOURCE  TARGET  PHASE  BACK  PAUSED  PERCENT  ROWS  MB  MB_PER_S  LAG_BYTES  "+
+		"ETA  PAUSE_MS  THROTTLE  ALARM  BLOCKERS  ERROR  STALLED\n", "", 0)
 	run("split s1 --to s2", "move 1: split, 1 range, 25.0000 % of the ring, from s1 to s2\n", "", 0)
 	run("moves pause 1", "move 1: pause followed\n", "", 0)
 	run("reverse 1", "", "shardctl: move 1 does not follow the order reverse: it is copying (SQLSTATE 55000). SHOW MOVES ALL tells how far it is.\n", 1)
@@ -58,7 +59,8 @@ ID  KIND  SOURCE  TARGET  PHASE    BACK  PAUSED  PERCENT  ROWS  MB   MB_PER_S  L
 `, waited, 0)
 	run("merge 0x4000000000000000", "move 4: merge, 1 range, 25.0000 % of the ring, from s1 to s2\n", "", 0)
 	run("isolate --table users --key 42 --to s1", "epoch 8: split at e63218bcfb84b17f; split at e63218bcfb84b180\n", "", 0)
-	run("isolate --table users --key 43 --to s9", "", "shardctl: there is no shard \"s9\" (SQLSTATE 55000). SHOW RANGES and SHOW SHARDS tell what there is.\n", 1)
+	run("isolate --table users --key 43 --to s9", "",
+		"shardctl: there is no shard \"s9\" (SQLSTATE 55000). SHOW RANGES and SHOW SHARDS tell what there is.\n", 1)
 	run("rebalance --tolerance 0.05", "", "shardctl: notice: nothing is to be done\n", 0)
 	run("rebalance --wait --json", "[]\n", "shardctl: notice: nothing is to be done\n", 0)
 	run("finish --shard s2", "move 2: finish followed\nmove 4: finish followed\n", "", 0)
@@ -109,7 +111,9 @@ func TestMovesUsage(t *testing.T) {
 			t.Errorf("%s = status %d, want %d and one line with %q:\n%s%s", args, status, exitUsage, want, out, errOut)
 		}
 	}
-	for _, words := range []string{"split", "move", "isolate", "merge", "rebalance", "moves", "abort", "reverse", "finish", "verify", "shard drain", "moves pause", "moves resume"} {
+	for _, words := range []string{
+		"split", "move", "isolate", "merge", "rebalance", "moves", "abort", "reverse", "finish", "verify", "shard drain", "moves pause", "moves resume",
+	} {
 		out, _, status := ctl(t, "", append(strings.Fields(words), "--help")...)
 		if status != 0 || !strings.Contains(out, "Examples:\n  shardctl "+words) || !strings.Contains(out, "Exit status:") && words != "moves" {
 			t.Errorf("%s --help = status %d, want 0, an example and the exit status:\n%s", words, status, out)

@@ -8,7 +8,8 @@ import (
 func TestPrintTableStats(t *testing.T) {
 	stats := &table{columns: strings.Fields("schema name kind key_column parent bytes writes alarm hint")}
 	for _, line := range []string{
-		"public|visits|reference|||314572800|4000|written often|Advise.", "public|tracks|sharded|project_id|public.projects||7||", "public|users|sharded|id||8192|0||",
+		"public|visits|reference|||314572800|4000|written often|Advise.", "public|tracks|sharded|project_id|public.projects||7||",
+		"public|users|sharded|id||8192|0||",
 	} {
 		var r record
 		for i, value := range strings.Split(line, "|") {

@@ -12,7 +12,8 @@ import (
 func InstallGitea(ctx context.Context) (string, error) {
 	const spec = "gitea=1.25.5"
 	dir, err := harness.Install("gitea", spec, func(dir string) error {
-		_, err := harness.Run(ctx, harness.InstallPatience, dir, nil, "micromamba", "create", "-y", "-q", "-p", filepath.Join(dir, "env"), "-c", "conda-forge", spec)
+		_, err := harness.Run(ctx, harness.InstallPatience, dir, nil, "micromamba", "create", "-y", "-q", "-p",
+			filepath.Join(dir, "env"), "-c", "conda-forge", spec)
 		return err
 	})
 	return filepath.Join(dir, "env", "bin"), err

@@ -46,7 +46,8 @@ func FeedSite() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch path := r.URL.Path; {
 		case path == "/":
-			fmt.Fprint(w, `<html><head><link rel="alternate" type="application/rss+xml" title="Releases" href="/feed.xml"><link rel="icon" href="/icon.gif"></head></html>`)
+			fmt.Fprint(w, `<html><head><link rel="alternate" type="application/rss+xml" title="Releases" href="/feed.xml">`+
+				`<link rel="icon" href="/icon.gif"></head></html>`)
 		case path == "/feed.xml":
 			w.Header().Set("Content-Type", "application/rss+xml")
 			writeFeed(w, "http://"+r.Host, 0, 12, true)
@@ -65,7 +66,8 @@ func FeedSite() http.Handler {
 			writeFeed(w, "http://"+r.Host, first, first+5, strings.HasPrefix(path, "/podcasts/"))
 		case path == "/icon.gif":
 			w.Header().Set("Content-Type", "image/gif")
-			fmt.Fprint(w, "GIF89a\x01\x00\x01\x00\x80\x00\x00\x00\x00\x00\xff\xff\xff!\xf9\x04\x01\x00\x00\x00\x00,\x00\x00\x00\x00\x01\x00\x01\x00\x00\x02\x01D\x00;")
+			fmt.Fprint(w,
+				"GIF89a\x01\x00\x01\x00\x80\x00\x00\x00\x00\x00\xff\xff\xff!\xf9\x04\x01\x00\x00\x00\x00,\x00\x00\x00\x00\x01\x00\x01\x00\x00\x02\x01D\x00;")
 		default:
 			fmt.Fprint(w, `<html><body><article><p>All that has changed in this release, at length.</p></article></body></html>`)
 		}

@@ -16,6 +16,7 @@ func InstallMusic(ctx context.Context, work string) error {
 	if err := installNode(ctx, musicFiles, "music", work, "ci", "package.json", "package-lock.json"); err != nil {
 		return err
 	}
-	_, err := harness.Run(ctx, harness.InstallPatience, work, []string{"DATABASE_URL=none"}, filepath.Join(work, "node_modules/.bin/drizzle-kit"), "generate", "--name", "init")
+	_, err := harness.Run(ctx, harness.InstallPatience, work, []string{"DATABASE_URL=none"},
+		filepath.Join(work, "node_modules/.bin/drizzle-kit"), "generate", "--name", "init")
 	return err
 }

@@ -9,7 +9,8 @@ import (
 	"shardproxy/e2e/harness"
 )
 
-// installNode copies the folder name of all to work, and links the packages that a command of npm installs from some of its files. The last of these says which versions.
+// installNode copies the folder name of all to work, and links the packages that a command of npm installs from some of
+// its files. The last of these says which versions.
 func installNode(ctx context.Context, all fs.FS, name, work, command string, manifests ...string) error {
 	files, err := fs.Sub(all, name)
 	if err != nil {

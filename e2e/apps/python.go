@@ -33,7 +33,8 @@ func InstallPython(ctx context.Context, name, work string) (Python, error) {
 		if _, err := harness.Run(ctx, harness.InstallPatience, dir, nil, "python3", "-m", "venv", "--clear", "venv"); err != nil {
 			return err
 		}
-		_, err := harness.Run(ctx, harness.InstallPatience, work, nil, filepath.Join(dir, "venv/bin/pip"), "install", "-q", "--no-compile", "-r", "requirements.txt")
+		_, err := harness.Run(ctx, harness.InstallPatience, work, nil, filepath.Join(dir, "venv/bin/pip"),
+			"install", "-q", "--no-compile", "-r", "requirements.txt")
 		return err
 	})
 	return Python{filepath.Join(dir, "venv/bin/python"), filepath.Join(work, "serve.py")}, err

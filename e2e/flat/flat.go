@@ -16,7 +16,8 @@ import (
 	"shardproxy/e2e/harness"
 )
 
-// samples is how often a case runs, each time with other rows. The median counts: the first run also prepares backends, and a row and its entry may share a shard.
+// samples is how often a case runs, each time with other rows. The median counts: the first run also prepares backends,
+// and a row and its entry may share a shard.
 const samples = 5
 
 // Cost is what the shards do for one run of a case.

@@ -33,7 +33,11 @@ func TestParseCluster(t *testing.T) {
 	want := topology.File{
 		Cluster: topology.FileCluster{Name: "shop", Epoch: 1},
 		Shards: []topology.FileShard{
-			{Name: "b", Nodes: []topology.FileNode{{Host: "h1", Port: 5432, Database: "db", Role: "primary"}, {Host: "h2", Port: 1, Database: "d", Role: "replica"}}},
+			{
+				Name: "b", Nodes: []topology.FileNode{
+					{Host: "h1", Port: 5432, Database: "db", Role: "primary"}, {Host: "h2", Port: 1, Database: "d", Role: "replica"},
+				},
+			},
 			{Name: "a", Nodes: []topology.FileNode{{Host: "h3", Port: 5432, Database: "db", Role: "primary"}}},
 		},
 		Ranges: []topology.FileRange{
@@ -141,8 +145,14 @@ func TestParseClusterRefuses(t *testing.T) {
 		{"[cluster]\nplacement = \"random\"\n" + twoShards, `f.toml: cluster.placement: "random" is neither "equal" nor "consistent"`},
 		{"[cluster]\nslots = 5\n" + twoShards, `f.toml: cluster.slots is only for placement = "consistent"`},
 		{"[cluster]\nplacement = \"consistent\"\nslots = 1\n" + twoShards, "f.toml: topology: there must be at least as many slots as shards"},
-		{"[cluster]\nplacement = \"consistent\"\n[[ranges]]\nstart = \"0000000000000000\"\nend = \"\"\nshard = \"a\"\n" + twoShards, "f.toml: the file has ranges"},
-		{"[[ranges]]\nstart = \"0000000000000000\"\nend = \"8000000000000000\"\nshard = \"a\"\n" + twoShards, "f.toml: topology: the last range ends at 8000000000000000"},
+		{
+			"[cluster]\nplacement = \"consistent\"\n[[ranges]]\nstart = \"0000000000000000\"\nend = \"\"\nshard = \"a\"\n" + twoShards,
+			"f.toml: the file has ranges",
+		},
+		{
+			"[[ranges]]\nstart = \"0000000000000000\"\nend = \"8000000000000000\"\nshard = \"a\"\n" + twoShards,
+			"f.toml: topology: the last range ends at 8000000000000000",
+		},
 		{twoShards + twoShards, `f.toml: topology: there are two shards "a"`},
 		{"[cluster]\nplacement = \"consistent\"\n" + twoShards + twoShards, `f.toml: topology: shard "b" is listed twice`},
 		{"", "f.toml: topology: a snapshot needs at least one shard"},

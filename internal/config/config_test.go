@@ -202,29 +202,48 @@ func TestCheckReports(t *testing.T) {
 		{"auth query", minimal + "[auth]\nquery = \"SELECT 1\"\nquery_user = \"u\"", "f.toml:9: auth.query: has no $1"},
 		{"user twice", minimal + "[[users]]\nname = \"u\"\n[[users]]\nname = \"u\"", `f.toml:11: users[1].name: user "u" is listed twice`},
 		{"broken verifier", minimal + "[[users]]\nname = \"u\"\nsecret = \"SCRAM-SHA-256$4096:x\"", "f.toml:10: users[0].secret: begins like a SCRAM verifier"},
-		{"verifier towards nodes", minimal + "[[users]]\nname = \"u\"\nserver_password = \"md5" + strings.Repeat("0", 32) + "\"", "f.toml:10: users[0].server_password: is a verifier"},
 		{
-			"a role with two passwords", minimal + "[[users]]\nname = \"r\"\nsecret = \"x\"\n[[users]]\nname = \"u\"\nserver_user = \"r\"\nserver_password = \"y\"",
+			"verifier towards nodes", minimal + "[[users]]\nname = \"u\"\nserver_password = \"md5" + strings.Repeat("0", 32) + "\"",
+			"f.toml:10: users[0].server_password: is a verifier",
+		},
+		{
+			"a role with two passwords",
+			minimal + "[[users]]\nname = \"r\"\nsecret = \"x\"\n[[users]]\nname = \"u\"\nserver_user = \"r\"\nserver_password = \"y\"",
 			`f.toml:14: users[1].server_password: role "r" of the nodes has another password in users[0].server_password`,
 		},
 		{"nobody to serve", "[[shards]]\nname = \"a\"\nnodes = [{host = \"h\"}]", "f.toml: cluster.service_user: is missing"},
 		{"database of the console", "cluster.database = \"shardproxy\"\n" + minimal, "f.toml:1: cluster.database:"},
 		{"shard twice", minimal + "[[shards]]\nname = \"a\"\nnodes = [{host = \"h9\"}]", `f.toml:9: shards[2].name: shard "a" is listed twice`},
-		{"two primaries", "cluster.service_user = \"s\"\n[[shards]]\nname = \"a\"\nnodes = [{host = \"h1\"}, {host = \"h2\"}]", "f.toml:4: shards[0].nodes: has 2 primaries"},
-		{"nodes as tables", "cluster.service_user = \"s\"\n[[shards]]\nname = \"a\"\n[[shards.nodes]]\nhost = \"h\"\n[[shards.nodes]]\nhost = \"i\"\nport = 7\nrole = \"other\"", `f.toml:9: shards[0].nodes[1].role: "other" is not one of primary, replica`},
+		{
+			"two primaries", "cluster.service_user = \"s\"\n[[shards]]\nname = \"a\"\nnodes = [{host = \"h1\"}, {host = \"h2\"}]",
+			"f.toml:4: shards[0].nodes: has 2 primaries",
+		},
+		{
+			"nodes as tables", "cluster.service_user = \"s\"\n[[shards]]\nname = \"a\"\n[[shards.nodes]]\nhost = \"h\"\n" +
+				"[[shards.nodes]]\nhost = \"i\"\nport = 7\nrole = \"other\"", `f.toml:9: shards[0].nodes[1].role: "other" is not one of primary, replica`,
+		},
 		{"node twice", minimal + "[[shards]]\nname = \"c\"\nnodes = [{host = \"h1\"}]", `f.toml:10: shards[2].nodes[0]: is also a node of shard "a"`},
-		{"node without a host", "cluster.service_user = \"s\"\n[[shards]]\nname = \"a\"\nnodes = [\n {port = 1},\n]", "f.toml:5: shards[0].nodes[0].host: is missing"},
+		{
+			"node without a host", "cluster.service_user = \"s\"\n[[shards]]\nname = \"a\"\nnodes = [\n {port = 1},\n]",
+			"f.toml:5: shards[0].nodes[0].host: is missing",
+		},
 		{"range border", minimal + "[[ranges]]\nstart = \"8\"\nshard = \"a\"", `f.toml:9: ranges[0].start: "8" is not 16 hexadecimal digits`},
 		{"range of no shard", minimal + "[[ranges]]\nstart = \"0000000000000000\"\nshard = \"z\"", `f.toml:10: ranges[0].shard: "z" is not one of the shards`},
 		{"gap", minimal + "[[ranges]]\nstart = \"0000000000000001\"\nshard = \"a\"", "f.toml:8: ranges: in order of their start, counted from 0: range 0"},
 		{"table name", minimal + "[tables]\nexplicit = [\"a.b.c.d\"]", "f.toml:9: tables.explicit[0]: \"a.b.c.d\" is not of the form"},
 		{"table name empty", minimal + "[tables]\nreference = [\"\"]", "f.toml:9: tables.reference[0]: \"\" is not a name"},
 		{"table twice", minimal + "[tables]\nexplicit = [\"t.a\", \"public.t.b\"]", "f.toml:9: tables.explicit: a table is listed twice"},
-		{"table of both kinds", minimal + "[tables]\nexplicit = [\"t.a\"]\nreference = [\"t\"]", "f.toml:10: tables.reference[0]: table public.t is in tables.explicit too"},
+		{
+			"table of both kinds", minimal + "[tables]\nexplicit = [\"t.a\"]\nreference = [\"t\"]",
+			"f.toml:10: tables.reference[0]: table public.t is in tables.explicit too",
+		},
 		{"unlisted", minimal + "[tables]\nunlisted = \"ignore\"", "f.toml:9: tables.unlisted:"},
 		{"limits", minimal + "[limits]\nparser_tokens = 100000", "f.toml:9: limits.parser_tokens: 100000 is not between 100 and 2500"},
 		{"sslmode", minimal + "[server_tls]\nsslmode = \"verify-full\"", "f.toml:8: server_tls.root_cert: is missing"},
-		{"system roots", minimal + "[server_tls]\nsslmode = \"verify-ca\"\nroot_cert = \"system\"", `f.toml:10: server_tls.root_cert: "system" needs sslmode verify-full`},
+		{
+			"system roots", minimal + "[server_tls]\nsslmode = \"verify-ca\"\nroot_cert = \"system\"",
+			`f.toml:10: server_tls.root_cert: "system" needs sslmode verify-full`,
+		},
 		{"log", minimal + "[log]\nlevel = \"loud\"", "f.toml:9: log.level:"},
 		{"dotted keys", "log.format = \"xml\"\n" + minimal, "f.toml:1: log.format:"},
 	}
@@ -274,7 +293,8 @@ func TestUserFile(t *testing.T) {
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "users.txt"), "; a comment\n\n\"app\" \"from \"\"file\"\"\"\n\"listed\" \"not used\" \"\"\n\"half\"\t\"filled in\"\n")
 	path := filepath.Join(dir, "f.toml")
-	write(t, path, minimal+"[auth]\nuser_file = \"users.txt\"\n[[users]]\nname = \"listed\"\nsecret = \"mine\"\n[[users]]\nname = \"half\"\npool_mode = \"session\"\n")
+	write(t, path,
+		minimal+"[auth]\nuser_file = \"users.txt\"\n[[users]]\nname = \"listed\"\nsecret = \"mine\"\n[[users]]\nname = \"half\"\npool_mode = \"session\"\n")
 	c, err := Load(path)
 	if err != nil {
 		t.Fatal(err)

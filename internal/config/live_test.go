@@ -92,7 +92,8 @@ func TestSettings(t *testing.T) {
 
 func TestMerge(t *testing.T) {
 	running := parsed(t, liveText)
-	next := parsed(t, strings.NewReplacer("size_max = 7", "size_max = 8\nmode = \"session\"", "hidden too", "other", `host = "h"`, `host = "i"`).Replace(liveText)+"[log]\nformat = \"json\"\n")
+	next := parsed(t, strings.NewReplacer("size_max = 7", "size_max = 8\nmode = \"session\"", "hidden too",
+		"other", `host = "h"`, `host = "i"`).Replace(liveText)+"[log]\nformat = \"json\"\n")
 	merged, changed, restart := Merge(running, next)
 	if want := []string{"users", "pool.mode", "pool.size_max"}; !slices.Equal(changed, want) {
 		t.Errorf("Merge: changed = %v, want %v", changed, want)

@@ -82,7 +82,11 @@ func TestAdvise(t *testing.T) {
 		{"nothing to gain", forge, map[string]int64{"SELECT * FROM users WHERE id = $1": 1000, "SELECT * FROM boxes WHERE id = $1": 1000, "COMMIT": 1000}, ""},
 		{"a busy table without an owner", forge, map[string]int64{"UPDATE visits SET hits = hits + 1 WHERE token = $1": 1000}, "visits: key token"},
 		{"a table that nobody writes", forge, map[string]int64{"SELECT * FROM colours ORDER BY code": 1000}, "colours: reference"},
-		{"ids that nobody reads", forge, map[string]int64{"INSERT INTO notes (user_id) VALUES ($1)": 1000, "SELECT * FROM notes WHERE user_id = $1": 1000}, "notes: id_entries = off"},
+		{
+			"ids that nobody reads", forge,
+			map[string]int64{"INSERT INTO notes (user_id) VALUES ($1)": 1000, "SELECT * FROM notes WHERE user_id = $1": 1000},
+			"notes: id_entries = off",
+		},
 		{"ids that are read", forge, map[string]int64{
 			"INSERT INTO notes (user_id) VALUES ($1)": 1000, "SELECT * FROM notes WHERE user_id = $1": 1000, "SELECT * FROM notes WHERE id = $1": 1,
 		}, ""},
@@ -99,7 +103,8 @@ func TestAdvise(t *testing.T) {
 		}, ""},
 		{"an exclusion constraint", forge, map[string]int64{"UPDATE rooms SET during = $1 WHERE id = $2": 1000}, ""},
 		{"who acted, and whose it is", social, map[string]int64{
-			"INSERT INTO likes VALUES ($1, $2)": 1000, "INSERT INTO pins VALUES ($1, $2)": 1000, "INSERT INTO posts VALUES ($1, $2)": 1000, "SELECT * FROM posts WHERE user_id = $1": 5000,
+			"INSERT INTO likes VALUES ($1, $2)": 1000, "INSERT INTO pins VALUES ($1, $2)": 1000,
+			"INSERT INTO posts VALUES ($1, $2)": 1000, "SELECT * FROM posts WHERE user_id = $1": 5000,
 		}, "likes: parent post_id"},
 	} {
 		a := advise(t, plans[test.schema], test.calls)
@@ -116,7 +121,8 @@ func TestAdvise(t *testing.T) {
 
 // TestCosts compares the model with what `go run ./bench/gain -flat -top 20` counts, without BEGIN and COMMIT.
 func TestCosts(t *testing.T) {
-	p := propose(t, social+"; CREATE TABLE plans (code text PRIMARY KEY); CREATE TABLE files (id serial PRIMARY KEY, user_id int); INSERT INTO files (user_id) SELECT id FROM users; ANALYZE")
+	p := propose(t, social+"; CREATE TABLE plans (code text PRIMARY KEY); CREATE TABLE files (id serial PRIMARY KEY, user_id int); "+
+		"INSERT INTO files (user_id) SELECT id FROM users; ANALYZE")
 	for sql, want := range map[string]float64{
 		"SELECT * FROM posts WHERE user_id = $1":  1,
 		"SELECT * FROM posts WHERE id = $1":       2,

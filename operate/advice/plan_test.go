@@ -42,9 +42,18 @@ func TestPropose(t *testing.T) {
 		choice Choice
 		want   string
 	}{
-		{Choice{}, "--key accounts.id --parent edits.page_id --key hits.account_id --key invoices.payer --key keys.account_id --key orphans.site_id --parent pages.site_id " + rest + " --key sites.account_id"},
-		{one("pages", topology.Placement{}), "--key accounts.id --key edits.id --key hits.account_id --key invoices.payer --key keys.account_id --key orphans.site_id --reference pages " + rest + " --key sites.account_id"},
-		{Choice{Owner: table("sites")}, "--key accounts.id --parent edits.page_id --key hits.account_id --key invoices.payer --key keys.account_id --key orphans.site_id --key pages.site_id " + rest + " --key sites.id"},
+		{
+			Choice{}, "--key accounts.id --parent edits.page_id --key hits.account_id --key invoices.payer " +
+				"--key keys.account_id --key orphans.site_id --parent pages.site_id " + rest + " --key sites.account_id",
+		},
+		{
+			one("pages", topology.Placement{}), "--key accounts.id --key edits.id --key hits.account_id " +
+				"--key invoices.payer --key keys.account_id --key orphans.site_id --reference pages " + rest + " --key sites.account_id",
+		},
+		{
+			Choice{Owner: table("sites")}, "--key accounts.id --parent edits.page_id --key hits.account_id " +
+				"--key invoices.payer --key keys.account_id --key orphans.site_id --key pages.site_id " + rest + " --key sites.id",
+		},
 		{Choice{Owner: table("hits")}, "hits cannot own rows: it must be a table with a primary key of one integer, numeric, text or uuid column"},
 		{one("edits", topology.Placement{Key: "account_id"}), "--key edits.account_id: a foreign key resets that column"},
 		{one("nothing", topology.Placement{}), "--reference nothing: there is no such table"},

@@ -218,24 +218,38 @@ func TestFindings(t *testing.T) {
 		},
 		{
 			"invalid index", "CREATE INDEX half ON users (name); UPDATE pg_index SET indisvalid = false WHERE indexrelid = 'half'::regclass", "DROP INDEX half",
-			"schema error [s2] index half of public.users is not on s1\ntables warning [s2] index public.half of public.users is invalid: a statement with CONCURRENTLY has not come to its end",
+			"schema error [s2] index half of public.users is not on s1\n" +
+				"tables warning [s2] index public.half of public.users is invalid: a statement with CONCURRENTLY has not come to its end",
 		},
-		{"no fence", "ALTER TABLE users DISABLE TRIGGER shardproxy_epoch", "ALTER TABLE users ENABLE TRIGGER shardproxy_epoch", "fences error [s2] public.users: trigger shardproxy_epoch is disabled, or enabled otherwise than by default"},
+		{
+			"no fence", "ALTER TABLE users DISABLE TRIGGER shardproxy_epoch", "ALTER TABLE users ENABLE TRIGGER shardproxy_epoch",
+			"fences error [s2] public.users: trigger shardproxy_epoch is disabled, or enabled otherwise than by default",
+		},
 		{
 			"settings", "ALTER DATABASE %s SET TimeZone = 'Asia/Tokyo'; ALTER DATABASE %s SET search_path = other", "ALTER DATABASE %s RESET ALL",
 			"settings warning [s2] TimeZone is Asia/Tokyo here, UTC on s1\nsettings warning [s2] search_path is other here, \"$user\", public on s1",
 		},
 		{
-			"records", `INSERT INTO shardproxy.commits (gid, at, aborted) VALUES ('a', now(), false), ('b', now() - interval '1 hour', false), ('c', now() - interval '1 hour', true), ('d', now() - interval '2 days', true), ('e', now() - interval '2 days', true)`,
+			"records", `INSERT INTO shardproxy.commits (gid, at, aborted) VALUES ('a', now(), false), ('b', now() - interval '1 hour', false), ` +
+				`('c', now() - interval '1 hour', true), ('d', now() - interval '2 days', true), ('e', now() - interval '2 days', true)`,
 			"DELETE FROM shardproxy.commits",
-			"commits warning [s2] 1 decision is in shardproxy.commits older than 10 minutes\ncommits warning [s2] 2 tombstones are in shardproxy.commits older than 1 day",
+			"commits warning [s2] 1 decision is in shardproxy.commits older than 10 minutes\n" +
+				"commits warning [s2] 2 tombstones are in shardproxy.commits older than 1 day",
 		},
 		{
-			"slot", "SELECT pg_create_logical_replication_slot('shardproxy_move_shop_7', 'pgoutput'); CREATE PUBLICATION shardproxy_move_bank_8 FOR TABLE users", "SELECT pg_drop_replication_slot('shardproxy_move_shop_7'); DROP PUBLICATION shardproxy_move_bank_8",
-			"moves warning [s2] publication shardproxy_move_bank_8 belongs to no move that is under way\nmoves warning [s2] replication slot shardproxy_move_shop_7 belongs to no move that is under way, and keeps SIZE of WAL",
+			"slot", "SELECT pg_create_logical_replication_slot('shardproxy_move_shop_7', 'pgoutput'); CREATE PUBLICATION shardproxy_move_bank_8 " +
+				"FOR TABLE users", "SELECT pg_drop_replication_slot('shardproxy_move_shop_7'); DROP PUBLICATION shardproxy_move_bank_8",
+			"moves warning [s2] publication shardproxy_move_bank_8 belongs to no move that is under way\n" +
+				"moves warning [s2] replication slot shardproxy_move_shop_7 belongs to no move that is under way, and keeps SIZE of WAL",
 		},
-		{"reference rows", "UPDATE plans SET price = 3 WHERE code = 'a'", "UPDATE plans SET price = 1.5 WHERE code = 'a'", "reference tables error [s2] public.plans has other rows here than on s1"},
-		{"reference count", "DELETE FROM plans WHERE code = 'a'", "INSERT INTO plans VALUES ('a', 1.5)", "reference tables error [s2] public.plans has 1 row here, 2 on s1"},
+		{
+			"reference rows", "UPDATE plans SET price = 3 WHERE code = 'a'", "UPDATE plans SET price = 1.5 WHERE code = 'a'",
+			"reference tables error [s2] public.plans has other rows here than on s1",
+		},
+		{
+			"reference count", "DELETE FROM plans WHERE code = 'a'", "INSERT INTO plans VALUES ('a', 1.5)",
+			"reference tables error [s2] public.plans has 1 row here, 2 on s1",
+		},
 		{
 			"misplaced", "SET session_replication_role = replica; INSERT INTO users VALUES (" + foreign + ")",
 			"SET session_replication_role = replica; DELETE FROM users",
@@ -309,7 +323,8 @@ func TestUnfenced(t *testing.T) {
 func TestTables(t *testing.T) {
 	c := newClinic(t, 2)
 	for _, db := range c.databases {
-		c.pg.Exec(t, db, `CREATE TABLE orders (id serial PRIMARY KEY, user_id bigint NOT NULL, code text UNIQUE, UNIQUE (user_id, code), UNIQUE (code) INCLUDE (user_id));
+		c.pg.Exec(t, db,
+			`CREATE TABLE orders (id serial PRIMARY KEY, user_id bigint NOT NULL, code text UNIQUE, UNIQUE (user_id, code), UNIQUE (code) INCLUDE (user_id));
 			CREATE UNIQUE INDEX by_lower ON orders (lower(code));
 			CREATE TABLE bare (user_id bigint); CREATE TABLE loose (note text);
 			CREATE TABLE parts (user_id bigint, at date, PRIMARY KEY (user_id, at)) PARTITION BY RANGE (at);
@@ -326,7 +341,8 @@ func TestTables(t *testing.T) {
 		}
 	}
 	want := []string{
-		"tables error [public.odd] its rows cannot be placed: shard key public.odd.user_id: type jsonb cannot be a shard key; integers, numeric, texts and uuid can",
+		"tables error [public.odd] its rows cannot be placed: shard key public.odd.user_id: type jsonb cannot be a shard key; " +
+			"integers, numeric, texts and uuid can",
 		"tables warning [public.bare] has no primary key: without another replica identity its rows cannot be moved to another shard",
 		"tables warning [public.orders] unique index by_lower lacks the shard key user_id: each shard keeps it for its own rows only",
 		"tables warning [public.orders] unique index orders_code_key lacks the shard key user_id: each shard keeps it for its own rows only",
@@ -366,7 +382,8 @@ func TestUnreachable(t *testing.T) {
 		}
 	}
 	for _, want := range []string{
-		"primaries error [s1] the primary 127.0.0.1:", "primaries error [s3] the primary 127.0.0.1:", "does not answer: no answer within " + c.cfg.ShardTime.String(),
+		"primaries error [s1] the primary 127.0.0.1:", "primaries error [s3] the primary 127.0.0.1:",
+		"does not answer: no answer within " + c.cfg.ShardTime.String(),
 		"replicas warning [s4 127.0.0.1:", "does not answer: ", "connection refused",
 		"settings ok [] encoding, collation and 18 settings are the same on 2 shards", "schema ok [] 2 shards have the same schema",
 		"placement ok", "reference tables ok",
@@ -402,7 +419,10 @@ func TestReplicas(t *testing.T) {
 	}{
 		{[]topology.Node{node(primary, "postgres", topology.Primary), node(replica, "postgres", topology.Replica)}, ""},
 		{[]topology.Node{node(replica, "postgres", topology.Primary)}, "primaries error [s3] the primary 127.0.0.1:REPLICA is in recovery: it is a replica"},
-		{[]topology.Node{node(primary, "postgres", topology.Primary), node(primary, "template1", topology.Replica)}, "replicas error [s3 127.0.0.1:PRIMARY/template1] is no replica: it takes writes"},
+		{
+			[]topology.Node{node(primary, "postgres", topology.Primary), node(primary, "template1", topology.Replica)},
+			"replicas error [s3 127.0.0.1:PRIMARY/template1] is no replica: it takes writes",
+		},
 		{
 			[]topology.Node{node(primary, "postgres", topology.Primary), node(replica, "template1", topology.Replica)},
 			"replicas error [s3 127.0.0.1:REPLICA/template1] is a replica of another database than the shard's primary",

@@ -56,13 +56,26 @@ func TestJudgeServers(t *testing.T) {
 		wants string
 	}{
 		{"well", func(*examination, []shardVisit) {}, "primaries ok [] 4 primaries answer and take writes"},
-		{"old", func(_ *examination, s []shardVisit) { s[1].primary.version = 130_011 }, "primaries error [s2] PostgreSQL 13.11 is too old\nprimaries warning [s2] PostgreSQL 13 here, 15 on s1"},
+		{
+			"old", func(_ *examination, s []shardVisit) { s[1].primary.version = 130_011 },
+			"primaries error [s2] PostgreSQL 13.11 is too old\nprimaries warning [s2] PostgreSQL 13 here, 15 on s1",
+		},
 		{"newer", func(_ *examination, s []shardVisit) { s[1].primary.version = 990_000 }, fmt.Sprintf(
-			"primaries warning [s2] PostgreSQL 99 is newer than this proxy, which knows %d at most\nprimaries warning [s2] PostgreSQL 99 here, 15 on s1", inspect.NewestMajor)},
-		{"very old", func(_ *examination, s []shardVisit) { s[0].primary.version = 90_624; s[1].primary.version = 90_624 }, `primaries error [s1, s2] PostgreSQL 9.6 is too old
-primaries warning [s3, s4] PostgreSQL 15 here, 9 on s1`},
-		{"no two-phase commit", func(_ *examination, s []shardVisit) { s[2].primary.preparedMax = 0 }, "primaries error [s3] max_prepared_transactions is 0: no transaction can write on this shard and another one"},
-		{"no slots", func(_ *examination, s []shardVisit) { s[2].primary.replicationMax = 0 }, "primaries warning [s3] max_replication_slots or max_wal_senders is 0: no key range can be moved from or to this shard"},
+			"primaries warning [s2] PostgreSQL 99 is newer than this proxy, which knows %d at most\nprimaries warning [s2] PostgreSQL 99 here, 15 on s1",
+			inspect.NewestMajor)},
+		{
+			"very old", func(_ *examination, s []shardVisit) { s[0].primary.version = 90_624; s[1].primary.version = 90_624 },
+			`primaries error [s1, s2] PostgreSQL 9.6 is too old
+primaries warning [s3, s4] PostgreSQL 15 here, 9 on s1`,
+		},
+		{
+			"no two-phase commit", func(_ *examination, s []shardVisit) { s[2].primary.preparedMax = 0 },
+			"primaries error [s3] max_prepared_transactions is 0: no transaction can write on this shard and another one",
+		},
+		{
+			"no slots", func(_ *examination, s []shardVisit) { s[2].primary.replicationMax = 0 },
+			"primaries warning [s3] max_replication_slots or max_wal_senders is 0: no key range can be moved from or to this shard",
+		},
 		{"no moves", func(_ *examination, s []shardVisit) {
 			for i := range s {
 				s[i].primary.walLevel = "replica"
@@ -73,8 +86,14 @@ primaries warning [s3, s4] PostgreSQL 15 here, 9 on s1`},
 			s[1].primary.skew, s[1].primary.skewError = 90*time.Second, 20*time.Millisecond
 			s[2].primary.skew = -3 * time.Second
 		}, "primaries warning [s2] the clock is 1m30s ahead of this proxy's\nprimaries warning [s3] the clock is 3s behind this proxy's"},
-		{"twice", func(_ *examination, s []shardVisit) { s[3].primary.identity = "1" }, "primaries error [s4] h1:5432 is the same database as that of shard s2"},
-		{"partly", func(_ *examination, s []shardVisit) { s[3].primary.partly = errors.New("permission\ndenied") }, "primaries warning [s4] not all could be looked at: permission denied"},
+		{
+			"twice", func(_ *examination, s []shardVisit) { s[3].primary.identity = "1" },
+			"primaries error [s4] h1:5432 is the same database as that of shard s2",
+		},
+		{
+			"partly", func(_ *examination, s []shardVisit) { s[3].primary.partly = errors.New("permission\ndenied") },
+			"primaries warning [s4] not all could be looked at: permission denied",
+		},
 		{"connections", func(x *examination, s []shardVisit) {
 			x.Connections = func(shards int) int { return 20 * shards }
 			x.Peers = func() []gossip.Peer {
@@ -194,7 +213,10 @@ func TestLookAtCatalog(t *testing.T) {
 		{func(c *topology.Content) { c.Epoch = 9 }, nil, "", "catalog warning [] the catalog is at epoch 9, this proxy at 7"},
 		{func(c *topology.Content) { c.Epoch = 3 }, nil, "", "catalog error [] the catalog is at epoch 3, behind this proxy, which is at 7"},
 		{func(c *topology.Content) { c.Cluster = "bank" }, nil, "", `catalog error [] the catalog holds the cluster "bank", this proxy serves "shop"`},
-		{func(c *topology.Content) { c.Rules = topology.DefaultKeyRules() }, nil, "", "catalog error [] the map of epoch 7 is another one in the catalog than in this proxy"},
+		{
+			func(c *topology.Content) { c.Rules = topology.DefaultKeyRules() }, nil, "",
+			"catalog error [] the map of epoch 7 is another one in the catalog than in this proxy",
+		},
 		{nil, errors.New("connection refused"), "away", "catalog error [] the catalog cannot be read: connection refused"},
 		{nil, fmt.Errorf("%w: a gap", topology.ErrDamaged), "", "catalog error [] " + topology.ErrDamaged.Error() + ": a gap"},
 	} {
@@ -302,7 +324,8 @@ func TestReport(t *testing.T) {
 	}
 	n.ok(checkFences, "well")
 	told := n.findings()
-	if len(told) != findingsMax+2 || told[0].Detail != "table 0 is missing" || told[findingsMax].Detail != "and 51 findings more" || told[findingsMax+1].Check != checkFences {
+	if len(told) != findingsMax+2 || told[0].Detail != "table 0 is missing" || told[findingsMax].Detail != "and 51 findings more" ||
+		told[findingsMax+1].Check != checkFences {
 		t.Errorf("told() = %d findings, %v … %v, want %d and a count of the rest", len(told), told[0], told[findingsMax:], findingsMax)
 	}
 	n = n[1:13]

@@ -54,7 +54,9 @@ func (c *cluster) start(t *testing.T, busy string, peer *Monitor) *Monitor {
 		Mine: func() bool { return peer != nil }, Log: slog.New(slog.DiscardHandler),
 		Counts: func() Counts {
 			n := c.seconds.Load()
-			return Counts{Statements: 100 * n, Executed: map[string]int64{"s0": 20 * n, busy: 25 * n}, Writes: map[topology.TableName]int64{public("plans"): 2 * n}}
+			return Counts{
+				Statements: 100 * n, Executed: map[string]int64{"s0": 20 * n, busy: 25 * n}, Writes: map[topology.TableName]int64{public("plans"): 2 * n},
+			}
 		},
 		Gather: func(context.Context, string) ([][]byte, int) { return [][]byte{peer.Answer(), []byte("?")}, 1 },
 		OnPrimary: func(_ context.Context, shard *topology.Shard, f func(inspect.Query) error) error {

@@ -26,7 +26,9 @@ func TestPassNumbers(t *testing.T) {
 		nodes[0], nodes[1] = nodes[1], nodes[0]
 	}
 	j := &Joiner{DSN: func(n topology.Node) string { return pg.DSN(n.Database) }, Log: slog.New(slog.DiscardHandler)}
-	r := &restoration{addition: addition{Joiner: j, shard: topology.Shard{Name: "s1", Nodes: nodes[:1]}, others: []topology.Shard{{Name: "s2", Nodes: nodes[1:]}}}}
+	r := &restoration{
+		addition: addition{Joiner: j, shard: topology.Shard{Name: "s1", Nodes: nodes[:1]}, others: []topology.Shard{{Name: "s2", Nodes: nodes[1:]}}},
+	}
 	var err error
 	if r.new, err = j.open(t.Context(), "s1", nodes[0]); err != nil {
 		t.Fatal(err)
@@ -46,8 +48,8 @@ func TestPassNumbers(t *testing.T) {
 	}
 }
 
-// TestOtherIsSound restores one of two shards that were both restored from older backups. The rows of reference tables must come from the third shard, although no
-// proxy has noticed yet that the second one is out of date, too.
+// TestOtherIsSound restores one of two shards that were both restored from older backups. The rows of reference tables
+// must come from the third shard, although no proxy has noticed yet that the second one is out of date, too.
 func TestOtherIsSound(t *testing.T) {
 	pg := pgtest.Start(t)
 	var shards []topology.Shard

@@ -51,8 +51,8 @@ func TestRowsAreCompared(t *testing.T) {
 	}
 }
 
-// TestRowsPastTriggers copies with a role that may not set session_replication_role, as on some managed services. It may only copy tables without triggers and foreign
-// keys.
+// TestRowsPastTriggers copies with a role that may not set session_replication_role, as on some managed services. It
+// may only copy tables without triggers and foreign keys.
 func TestRowsPastTriggers(t *testing.T) {
 	server := pgtest.Start(t)
 	server.Exec(t, "postgres", `CREATE ROLE service LOGIN; CREATE TABLE r (t text PRIMARY KEY); CREATE TABLE other (t text REFERENCES r);
@@ -82,7 +82,8 @@ func TestRowsPastTriggers(t *testing.T) {
 		err := a.pastTriggers(t.Context(), tablesOf(a.schema, topology.OnEvery))
 		refusal, _ := errors.AsType[*Refusal](err)
 		switch {
-		case (err != nil) != (c.refused != "") || c.refused != "" && (refusal == nil || refusal.Code != noPrivilege || !strings.Contains(refusal.Message, ": "+c.refused+" (")):
+		case (err != nil) != (c.refused != "") ||
+			c.refused != "" && (refusal == nil || refusal.Code != noPrivilege || !strings.Contains(refusal.Message, ": "+c.refused+" (")):
 			t.Errorf("%s, as %s: %v, want %q refused", c.sql, c.user, err, c.refused)
 		case (a.asReplica != "") != (c.user == "postgres"):
 			t.Errorf("%s, as %s: asReplica is %q", c.sql, c.user, a.asReplica)

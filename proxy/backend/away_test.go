@@ -31,7 +31,8 @@ func TestAwayHoldsBackUntilBack(t *testing.T) {
 		first, second := seeking(primary, &Waiter{}), seeking(primary, &Waiter{Inside: true})
 		replica.Release(acquire(t, replica)) // the replica is not held back
 		if !pools.HeldBack("s1") || pools.HeldBack("s2") || pools.Paused("s1") {
-			t.Errorf("HeldBack(s1) = %v, HeldBack(s2) = %v, Paused(s1) = %v; want true, false, false", pools.HeldBack("s1"), pools.HeldBack("s2"), pools.Paused("s1"))
+			t.Errorf("HeldBack(s1) = %v, HeldBack(s2) = %v, Paused(s1) = %v; want true, false, false",
+				pools.HeldBack("s1"), pools.HeldBack("s2"), pools.Paused("s1"))
 		}
 		time.Sleep(30 * time.Second) // longer than Limits.Wait
 		if !pending(first) || !pending(second) {

@@ -290,7 +290,9 @@ func TestStatementsAreShared(t *testing.T) {
 	if b := s.Intern("SELECT $1", []byte{0, 0, 0, 20}, 1, NoSettings); a != b {
 		t.Errorf("Intern gave one text the names %s and %s, want one name", a.Name, b.Name)
 	}
-	for _, other := range []*Statement{s.Intern("SELECT $1", nil, 1, NoSettings), s.Intern("SELECT $1", []byte{0, 0, 0, 20}, 2, NoSettings), s.Intern("SELECT $2", nil, 1, NoSettings)} {
+	for _, other := range []*Statement{
+		s.Intern("SELECT $1", nil, 1, NoSettings), s.Intern("SELECT $1", []byte{0, 0, 0, 20}, 2, NoSettings), s.Intern("SELECT $2", nil, 1, NoSettings),
+	} {
 		if other.Name == a.Name {
 			t.Errorf("Intern gave the name %s to two different statements", a.Name)
 		}

@@ -75,7 +75,10 @@ func (c *simConn) Write(b []byte) (int, error) {
 	c.of.world.looks.Add(1)
 	c.of.asked.Add(1)
 	is := c.of.is
-	row := []string{fmt.Sprint(is.System), fmt.Sprint(is.Replica)[:1], fmt.Sprint(is.Timeline), fmt.Sprint(is.Streams)[:1], fmt.Sprint(uint64(is.Position)), "8192", "16777216", fmt.Sprint(uint64(is.Flushed))}
+	row := []string{
+		fmt.Sprint(is.System), fmt.Sprint(is.Replica)[:1], fmt.Sprint(is.Timeline), fmt.Sprint(is.Streams)[:1],
+		fmt.Sprint(uint64(is.Position)), "8192", "16777216", fmt.Sprint(uint64(is.Flushed)),
+	}
 	c.unread = wire.AppendDataRow(c.unread, row...)
 	c.unread = append(c.unread, 'Z', 0, 0, 0, 5, 'I')
 	return len(b), nil
@@ -186,7 +189,9 @@ func newSimWorld(t *testing.T, seed uint64, proxies, nodes int) *simWorld {
 		for n := range simNodes {
 			node := topology.Node{Host: fmt.Sprintf("pg-%06d-%c", i, 'a'+n), Port: 5432, Database: "app", Role: topology.Role(min(n, 1))}
 			shards[i].Nodes = append(shards[i].Nodes, node)
-			w.servers[node.Address()] = &simServer{world: w, is: inspect.Standing{System: uint64(i + 1), Timeline: 1, Replica: n > 0, Streams: n > 0, Position: 1 << 20}}
+			w.servers[node.Address()] = &simServer{
+				world: w, is: inspect.Standing{System: uint64(i + 1), Timeline: 1, Replica: n > 0, Streams: n > 0, Position: 1 << 20},
+			}
 		}
 	}
 	var err error
@@ -303,21 +308,26 @@ func TestWatchSimulation(t *testing.T) {
 	if *simDocs != "" {
 		sizes = [][2]int{{1, 100}, {10, 1_000}, {100, 10_000}, {1_000, 10_000}}
 	}
-	table := "| proxies | nodes | looks a second: of a proxy | at the busiest node | gossip of a proxy while all is well | for a failover | half know of it after | all after | who has trouble |\n|---|---|---|---|---|---|---|---|---|\n"
+	table := "| proxies | nodes | looks a second: of a proxy | at the busiest node | gossip of a proxy while all is well |" +
+		" for a failover | half know of it after | all after | who has trouble |\n|---|---|---|---|---|---|---|---|---|\n"
 	for i, size := range sizes {
 		begin := time.Now()
 		f := simulate(t, uint64(i), size[0], size[1])
-		table += fmt.Sprintf("| %d | %d | %.1f | %.1f | %.0f B/s | %.0f bytes | %v | %v | %v |\n", f.proxies, f.nodes, f.perProxy, f.most, f.idle, f.failing, f.median, f.all, f.suspected)
+		table += fmt.Sprintf("| %d | %d | %.1f | %.1f | %.0f B/s | %.0f bytes | %v | %v | %v |\n",
+			f.proxies, f.nodes, f.perProxy, f.most, f.idle, f.failing, f.median, f.all, f.suspected)
 		t.Logf("%+v in %v", f, time.Since(begin))
 		if shared := float64(f.nodes) / float64(f.proxies); f.perProxy > 1.2*shared+1 || f.most > 2.5 {
-			t.Errorf("%d proxies, %d nodes: %.1f looks per second by a proxy, %.1f at the busiest node, want at most %.1f, 2.5", f.proxies, f.nodes, f.perProxy, f.most, 1.2*shared+1)
+			t.Errorf("%d proxies, %d nodes: %.1f looks per second by a proxy, %.1f at the busiest node, want at most %.1f, 2.5",
+				f.proxies, f.nodes, f.perProxy, f.most, 1.2*shared+1)
 		}
 		if f.all > 3*time.Second || f.idle > 10 || f.suspected > 2*watchTick {
-			t.Errorf("%d proxies, %d nodes: all knew of a failover after %v, want 3s; the one with trouble after %v, want %v; idle gossip %.0f B/s, want 10", f.proxies, f.nodes, f.all, f.suspected, 2*watchTick, f.idle)
+			t.Errorf("%d proxies, %d nodes: all knew of a failover after %v, want 3s; the one with trouble after %v, want %v; idle gossip %.0f B/s, want 10",
+				f.proxies, f.nodes, f.all, f.suspected, 2*watchTick, f.idle)
 		}
 	}
 	if *simDocs != "" {
-		if err := plot.Replace(filepath.Join(*simDocs, "figures.md"), "<!-- written by TestWatchSimulation: begin -->", "<!-- end -->", strings.TrimSpace(table)+"\n"); err != nil {
+		if err := plot.Replace(filepath.Join(*simDocs, "figures.md"), "<!-- written by TestWatchSimulation: begin -->",
+			"<!-- end -->", strings.TrimSpace(table)+"\n"); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -30,7 +30,9 @@ func TestSettingsAreBoundedByBytes(t *testing.T) {
 		for range keeper.queries.Range {
 			queries++
 		}
-		for name, n := range map[string]int{"Envs": len(envs.byID.of), "temporary Envs": len(envs.temporary.of), "logins": len(defaults.Logins.known.of), "queries": queries} {
+		for name, n := range map[string]int{
+			"Envs": len(envs.byID.of), "temporary Envs": len(envs.temporary.of), "logins": len(defaults.Logins.known.of), "queries": queries,
+		} {
 			if n < 1 || n > memoBytesMax/large {
 				t.Fatalf("%d %s of %d bytes are held, want 1 to %d", n, name, large, memoBytesMax/large)
 			}

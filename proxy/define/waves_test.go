@@ -8,7 +8,9 @@ import (
 )
 
 func TestWaves(t *testing.T) {
-	for servers, want := range map[string]string{"aaa": "[[0] [1] [2]]", "abcde": "[[0 1 2] [3 4]]", "aabbccdd": "[[0 2 4] [1 3 5] [6] [7]]", "abab": "[[0 1] [2 3]]"} {
+	for servers, want := range map[string]string{
+		"aaa": "[[0] [1] [2]]", "abcde": "[[0 1 2] [3 4]]", "aabbccdd": "[[0 2 4] [1 3 5] [6] [7]]", "abab": "[[0 1] [2 3]]",
+	} {
 		var snap topology.Snapshot
 		var shards []topology.ShardID
 		for i, host := range servers {

@@ -78,7 +78,8 @@ func (s *scripted) plan(sql string, bind *wire.Bind) (*Statement, error) {
 		st.Shards, refused = t.Route(s.snap, &s.args, nil)
 	}
 	if refused == nil && (len(st.Shards) > 1 || !t.FitsOneShard(s.snap, &s.entries, false)) {
-		st.Plan, refused = s.router.Plan(s.snap, env, t, sql, router.Use{Shards: len(st.Shards), Entries: &s.entries, Copied: bind == nil && s.is("within COPY")})
+		st.Plan, refused = s.router.Plan(s.snap, env, t, sql,
+			router.Use{Shards: len(st.Shards), Entries: &s.entries, Copied: bind == nil && s.is("within COPY")})
 	}
 	if refused != nil {
 		return nil, refused

@@ -12,7 +12,8 @@ import (
 // superuser, and that it names a prepared transaction.
 func TestBlockersOfOtherRoles(t *testing.T) {
 	pg := pgtest.Start(t)
-	pg.Exec(t, "postgres", `CREATE ROLE service LOGIN; CREATE TABLE users (id bigint PRIMARY KEY); CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+	pg.Exec(t, "postgres", `CREATE ROLE service LOGIN; CREATE TABLE users (id bigint PRIMARY KEY); `+
+		`CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
 		CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON users FOR EACH STATEMENT EXECUTE FUNCTION pass()`)
 	config := pg.Connect(t, "postgres").Config()
 	config.User, config.Password = "service", ""

@@ -137,7 +137,8 @@ func TestMoveOutlivesTheJournalAndATable(t *testing.T) {
 	c.fill(500)
 	defer c.coordinate("p1")()
 	id := c.add(quarter(t))
-	for end := time.Now().Add(time.Minute); len(c.keeper.Snapshot().Moving()) == 0 || c.one(1, "SELECT epoch::text FROM shardproxy.fence") == "1"; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); len(c.keeper.Snapshot().Moving()) == 0 ||
+		c.one(1, "SELECT epoch::text FROM shardproxy.fence") == "1"; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the move is not announced")
 		}
@@ -191,7 +192,8 @@ func TestCutoverWaitsForOtherMovers(t *testing.T) {
 	}
 }
 
-// TestMoveTellsWhatItsSlotWaitsFor checks that the status of a move names the transactions for which a new replication slot waits: all that have written, in any table.
+// TestMoveTellsWhatItsSlotWaitsFor checks that the status of a move names the transactions for which a new replication
+// slot waits: all that have written, in any table.
 func TestMoveTellsWhatItsSlotWaitsFor(t *testing.T) {
 	c := newCluster(t)
 	c.fill(200)
@@ -203,12 +205,14 @@ func TestMoveTellsWhatItsSlotWaitsFor(t *testing.T) {
 	defer stop()
 	id := c.add(quarter(t))
 	c.untilMove(coordinator, "the transaction is named", func(m *rebalance.Move) bool {
-		return m.State == rebalance.Prepared && len(m.Blockers) == 1 && strings.HasPrefix(m.Blockers[0], "shard s1: ") && strings.Contains(m.Blockers[0], "nightly")
+		return m.State == rebalance.Prepared && len(m.Blockers) == 1 && strings.HasPrefix(m.Blockers[0],
+			"shard s1: ") && strings.Contains(m.Blockers[0], "nightly")
 	})
 	if _, err := other.Exec(t.Context(), "ROLLBACK"); err != nil {
 		t.Fatal(err)
 	}
-	c.untilMove(coordinator, "the copy goes on, and nothing is named any more", func(m *rebalance.Move) bool { return m.State > rebalance.Prepared && len(m.Blockers) == 0 })
+	c.untilMove(coordinator, "the copy goes on, and nothing is named any more",
+		func(m *rebalance.Move) bool { return m.State > rebalance.Prepared && len(m.Blockers) == 0 })
 	c.await(id, rebalance.Soak)
 }
 
@@ -226,8 +230,8 @@ func (c *cluster) untilMove(coordinator *Coordinator, what string, holds func(m 
 	}
 }
 
-// TestCutoverIsGivenBackUnderALock begins a cutover while another session, such as a VACUUM, has a lock that is in its way. Clients may only wait for as long as the
-// cutover's budget. Then the ranges must go back, although the lock is still there.
+// TestCutoverIsGivenBackUnderALock begins a cutover while another session, such as a VACUUM, has a lock that is in its way.
+// Clients may only wait for as long as the cutover's budget. Then the ranges must go back, although the lock is still there.
 func TestCutoverIsGivenBackUnderALock(t *testing.T) {
 	c := newCluster(t)
 	c.fill(200)

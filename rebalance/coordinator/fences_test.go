@@ -61,7 +61,8 @@ func TestPreparedFenceHasGone(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.until("the server has ended what is idle", func() bool {
-			return c.one(at, "SELECT count(*)::text FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' AND backend_xid IS NOT NULL") == "0"
+			return c.one(at, "SELECT count(*)::text FROM pg_stat_activity WHERE datname = current_database() "+
+				"AND state = 'idle in transaction' AND backend_xid IS NOT NULL") == "0"
 		})
 	}
 	c.begin(1, "SET shardproxy.epoch = 1; INSERT INTO plans VALUES (1)")
@@ -70,7 +71,8 @@ func TestPreparedFenceHasGone(t *testing.T) {
 			t.Errorf("%v: %v", at, err)
 		}
 		st, _, err := fence.Read(ctx, r.worker.on(at).query)
-		if want, _ := r.worker.wanted(at, at == rebalance.Target, epoch); err != nil || st.Epoch != epoch || len(st.Owned) != len(want.Owned) || st.Owned[0] != want.Owned[0] {
+		if want, _ := r.worker.wanted(at, at == rebalance.Target, epoch); err != nil || st.Epoch != epoch ||
+			len(st.Owned) != len(want.Owned) || st.Owned[0] != want.Owned[0] {
 			t.Errorf("%v: %v, %v", at, st, err)
 		}
 	}

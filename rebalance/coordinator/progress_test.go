@@ -29,7 +29,10 @@ func TestStatusOfAnother(t *testing.T) {
 	if got := status(other); len(got) != 0 {
 		t.Errorf("before anything was told: %+v", got)
 	}
-	r := newRunner(leader, lease, rebalance.Move{ID: 3, Rev: 5, State: rebalance.Copying, Source: "s1", Target: "s2", Rows: 100, Bytes: 2000, Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true})
+	r := newRunner(leader, lease, rebalance.Move{
+		ID: 3, Rev: 5, State: rebalance.Copying, Source: "s1", Target: "s2", Rows: 100, Bytes: 2000,
+		Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true,
+	})
 	r.worker.chunks.Store(1)
 	r.worker.chunksTotal.Store(4)
 	r.worker.copyBegan.Store(time.Now().UnixNano())
@@ -43,7 +46,13 @@ func TestStatusOfAnother(t *testing.T) {
 		t.Errorf("the leader: %+v", got)
 	}
 	got := status(other)
-	want := []Status{{Move: rebalance.Move{ID: 3, Rev: 5, Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true, Rows: 100, Bytes: 2000}, Remote: true, Lag: -1, Copied: 1, Chunks: 4, Throttle: reason, Stalled: "waits for pid 1"}}
+	want := []Status{
+		{
+			Move: rebalance.Move{
+				ID: 3, Rev: 5, Task: rebalance.TaskCopy, Error: "it waits", Blockers: []string{"pid 1"}, Alarmed: true, Rows: 100, Bytes: 2000,
+			}, Remote: true, Lag: -1, Copied: 1, Chunks: 4, Throttle: reason, Stalled: "waits for pid 1",
+		},
+	}
 	if len(got) == 1 && got[0].Copying > 0 {
 		want[0].Copying = got[0].Copying
 	}

@@ -78,7 +78,8 @@ func plainCopy(b *testing.B, w *world) int64 {
 	r, p := io.Pipe()
 	c := &counter{Writer: p}
 	go func() {
-		_, err := source.PgConn().CopyTo(b.Context(), c, "COPY (SELECT * FROM public.notes WHERE "+w.m.ranges.predicate(notes().hashSQL(""))+") TO STDOUT (FORMAT binary)")
+		_, err := source.PgConn().CopyTo(b.Context(), c,
+			"COPY (SELECT * FROM public.notes WHERE "+w.m.ranges.predicate(notes().hashSQL(""))+") TO STDOUT (FORMAT binary)")
 		_ = p.CloseWithError(err)
 	}()
 	if _, err := target.PgConn().CopyFrom(b.Context(), r, "COPY public.notes FROM STDIN (FORMAT binary)"); err != nil {

@@ -14,7 +14,8 @@ import (
 )
 
 func TestVerifyNamesPlantedDifferences(t *testing.T) {
-	w := newWorld(t, plainRole, `CREATE TABLE notes (id int, part int, user_id int NOT NULL, body text, PRIMARY KEY (part, id)); CREATE TABLE hot (id int PRIMARY KEY, user_id int)`,
+	w := newWorld(t, plainRole,
+		`CREATE TABLE notes (id int, part int, user_id int NOT NULL, body text, PRIMARY KEY (part, id)); CREATE TABLE hot (id int PRIMARY KEY, user_id int)`,
 		notes(), table1("public", "hot", "user_id", topology.KeyInt))
 	// Many rows have the same key, so the parts must be cut by the primary key.
 	w.exec(Source, `INSERT INTO notes SELECT i, 1, i, i::text FROM generate_series(1, 2000) i; INSERT INTO hot SELECT i, 1 FROM generate_series(1, 20000) i`)
@@ -40,7 +41,8 @@ func TestVerifyNamesPlantedDifferences(t *testing.T) {
 	if c := check(nil, 0); c[0].Rows != [2]int64{2000, 2000} || c[0].Differences != nil || c[1].Rows != [2]int64{20000, 20000} || c[1].Differences != nil {
 		t.Errorf("equal tables: %+v", c)
 	}
-	w.exec(Target, `UPDATE notes SET body = 'x' WHERE id = 77; DELETE FROM notes WHERE id = 78; INSERT INTO notes VALUES (79, 2, 79); UPDATE hot SET user_id = 2 WHERE id = 12345; DELETE FROM hot WHERE id > 15000`)
+	w.exec(Target, `UPDATE notes SET body = 'x' WHERE id = 77; DELETE FROM notes WHERE id = 78; `+
+		`INSERT INTO notes VALUES (79, 2, 79); UPDATE hot SET user_id = 2 WHERE id = 12345; DELETE FROM hot WHERE id > 15000`)
 	c := check(nil, 0)
 	var got []string
 	for _, d := range c[0].Differences {
@@ -67,7 +69,8 @@ func TestVerifyNamesPlantedDifferences(t *testing.T) {
 
 // TestVerifyCountsTwins compares tables with equal rows. Each side must have the same number of them.
 func TestVerifyCountsTwins(t *testing.T) {
-	w := newWorld(t, plainRole, "CREATE TABLE twins (user_id int, body text); ALTER TABLE twins REPLICA IDENTITY FULL", table1("public", "twins", "user_id", topology.KeyInt))
+	w := newWorld(t, plainRole, "CREATE TABLE twins (user_id int, body text); ALTER TABLE twins REPLICA IDENTITY FULL",
+		table1("public", "twins", "user_id", topology.KeyInt))
 	w.spec.Ranges = []topology.KeyRange{{}}
 	w.m = w.mover()
 	w.exec(Source, "INSERT INTO twins VALUES (1, 'a'), (1, 'a'), (1, 'a'), (1, ''), (1, NULL), (1, NULL)")
@@ -95,7 +98,8 @@ func TestCleanupTakesOnlyWhatIsNotOwned(t *testing.T) {
 	ws.stop(t)
 	before := w.outside(Source)
 	w.fence(Source)
-	w.exec(Source, strings.ReplaceAll(`CREATE OR REPLACE FUNCTION shardproxy.owns(hash bigint) RETURNS boolean LANGUAGE plpgsql STABLE STRICT AS 'BEGIN RETURN true; END'`, "\n", ""))
+	w.exec(Source, strings.ReplaceAll(`CREATE OR REPLACE FUNCTION shardproxy.owns(hash bigint) RETURNS boolean `+
+		`LANGUAGE plpgsql STABLE STRICT AS 'BEGIN RETURN true; END'`, "\n", ""))
 	if err := w.m.Cleanup(t.Context(), Source, CleanupOptions{}); !errors.Is(err, ErrOwned) {
 		t.Fatalf("of an owner: %v", err)
 	}
@@ -185,7 +189,8 @@ func TestForeignKeysWithoutReplica(t *testing.T) {
 		action = "CASCADE"
 	}
 	w := newWorld(t, plainRole, `CREATE TABLE a (k int PRIMARY KEY, n int);
-CREATE TABLE b (k int REFERENCES a ON DELETE CASCADE ON UPDATE CASCADE, id int, parent int, PRIMARY KEY (k, id), FOREIGN KEY (k, parent) REFERENCES b DEFERRABLE);
+CREATE TABLE b (k int REFERENCES a ON DELETE CASCADE ON UPDATE CASCADE, id int, parent int, PRIMARY KEY (k, id), `+
+		`FOREIGN KEY (k, parent) REFERENCES b DEFERRABLE);
 CREATE TABLE c (k int, b int, id int PRIMARY KEY, FOREIGN KEY (k, b) REFERENCES b ON DELETE `+action+`);`,
 		table1("public", "c", "k", topology.KeyInt), table1("public", "b", "k", topology.KeyInt), table1("public", "a", "k", topology.KeyInt))
 	w.exec(Source, `INSERT INTO a SELECT i FROM generate_series(1, 100) i; INSERT INTO b SELECT k, i, 9 - i FROM a, generate_series(0, 9) i; `+
@@ -214,7 +219,8 @@ CREATE TABLE c (k int, b int, id int PRIMARY KEY, FOREIGN KEY (k, b) REFERENCES 
 }
 
 func TestTriggersNeedReplica(t *testing.T) {
-	w := newWorld(t, plainRole, notesSchema+`CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; CREATE TRIGGER t BEFORE INSERT ON notes FOR EACH ROW EXECUTE FUNCTION f()`, notes())
+	w := newWorld(t, plainRole, notesSchema+`CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; `+
+		`END'; CREATE TRIGGER t BEFORE INSERT ON notes FOR EACH ROW EXECUTE FUNCTION f()`, notes())
 	snapshot, err := w.m.Prepare(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -235,7 +241,8 @@ func TestKeyTypes(t *testing.T) {
 	}
 	w.m = w.mover()
 	insert := func(from, to int) string {
-		return fmt.Sprintf("INSERT INTO texts SELECT i || 'ä日', i FROM generate_series(%d, %d) i; INSERT INTO uuids SELECT i, md5(i::text)::uuid, i FROM generate_series(%d, %d) i", from, to, from, to)
+		return fmt.Sprintf("INSERT INTO texts SELECT i || 'ä日', i FROM generate_series(%d, %d) i; "+
+			"INSERT INTO uuids SELECT i, md5(i::text)::uuid, i FROM generate_series(%d, %d) i", from, to, from, to)
 	}
 	w.exec(Source, insert(1, 1000))
 	w.copy(CopyOptions{})
@@ -244,7 +251,8 @@ func TestKeyTypes(t *testing.T) {
 		t.Fatal("too few rows move")
 	}
 	s := start(t, w.m, StreamOptions{})
-	w.exec(Source, insert(1001, 2000)+"; UPDATE uuids SET k = md5(k::text)::uuid WHERE id % 2 = 0; UPDATE texts SET k = k || n WHERE n % 2 = 0; UPDATE texts SET n = -n; DELETE FROM uuids WHERE id % 5 = 0; DELETE FROM texts WHERE n % 5 = 0")
+	w.exec(Source, insert(1001, 2000)+"; UPDATE uuids SET k = md5(k::text)::uuid WHERE id % 2 = 0; "+
+		"UPDATE texts SET k = k || n WHERE n % 2 = 0; UPDATE texts SET n = -n; DELETE FROM uuids WHERE id % 5 = 0; DELETE FROM texts WHERE n % 5 = 0")
 	s.catchUp()
 	w.same()
 }
@@ -256,8 +264,10 @@ func TestTwoMovesFromOneSource(t *testing.T) {
 	other.db[Target] = w.server[Target].CreateDatabase(t)
 	w.server[Target].Exec(t, "postgres", fmt.Sprintf("ALTER DATABASE %s OWNER TO %s", other.db[Target], replicaRole))
 	schema := strings.ReplaceAll(strings.ReplaceAll(zooSchema, "{target:", "--"), "{source:", "--") // put the marks on lines of their own
-	schema = strings.ReplaceAll(schema, "CREATE TABLE projects", `ALTER TABLE "Odd ""Schema"."us'ers" ADD "serial no" int GENERATED ALWAYS AS IDENTITY; CREATE TABLE projects`)
-	schema = strings.ReplaceAll(schema, `CREATE TABLE full_identity`, "CREATE TABLE events_2 PARTITION OF events FOR VALUES FROM ('2020-07-01') TO ('2021-01-01'); CREATE TABLE full_identity")
+	schema = strings.ReplaceAll(schema, "CREATE TABLE projects",
+		`ALTER TABLE "Odd ""Schema"."us'ers" ADD "serial no" int GENERATED ALWAYS AS IDENTITY; CREATE TABLE projects`)
+	schema = strings.ReplaceAll(schema, `CREATE TABLE full_identity`,
+		"CREATE TABLE events_2 PARTITION OF events FOR VALUES FROM ('2020-07-01') TO ('2021-01-01'); CREATE TABLE full_identity")
 	w.server[Target].Exec(t, other.db[Target], "SET ROLE "+replicaRole+"; "+schema+"ALTER TABLE twins DROP junk")
 	other.spec.ID += 1_000_000
 	other.spec.Ranges = []topology.KeyRange{{Start: 0xa000000000000000, End: 0xf000000000000000}}

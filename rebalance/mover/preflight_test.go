@@ -43,7 +43,8 @@ func TestPreflightOfAGoodMove(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	for _, one := range r.Tables {
-		want := w.one(Source, "SELECT count(*) FROM "+one.Table.SQL()+" WHERE "+w.inside(Table{TableName: one.Table, Key: keyOf(w, one.Table), KeyType: topology.KeyInt}))
+		want := w.one(Source,
+			"SELECT count(*) FROM "+one.Table.SQL()+" WHERE "+w.inside(Table{TableName: one.Table, Key: keyOf(w, one.Table), KeyType: topology.KeyInt}))
 		if got := one.MovingRows; want != "0" && got == 0 || one.MovingBytes > one.Bytes {
 			t.Errorf("%+v, %s rows move", one, want)
 		}
@@ -62,13 +63,15 @@ func keyOf(w *world, name topology.TableName) string {
 func TestPreflightNamesProblems(t *testing.T) {
 	w := newWorld(t, plainRole, `CREATE TABLE notes (id int PRIMARY KEY, user_id int NOT NULL, code text UNIQUE, same int);
 {target: ALTER TABLE notes ADD more int;}
-CREATE TABLE bare (user_id int); CREATE TABLE "full" (user_id int); ALTER TABLE "full" REPLICA IDENTITY FULL; CREATE UNLOGGED TABLE fleeting (user_id int PRIMARY KEY);
+CREATE TABLE bare (user_id int); CREATE TABLE "full" (user_id int); ALTER TABLE "full" REPLICA IDENTITY FULL; `+
+		`CREATE UNLOGGED TABLE fleeting (user_id int PRIMARY KEY);
 CREATE TABLE ids (id int PRIMARY KEY, user_id int NOT NULL, code text);
 CREATE UNIQUE INDEX ids_code ON ids (lower(code)) WHERE code <> '';
 CREATE TABLE a (k int PRIMARY KEY, b int); CREATE TABLE b (k int PRIMARY KEY, a int REFERENCES a); ALTER TABLE a ADD FOREIGN KEY (b) REFERENCES b;
 {source: CREATE TABLE only_here (user_id int PRIMARY KEY);}
 CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; CREATE TRIGGER tr BEFORE INSERT ON ids FOR EACH ROW EXECUTE FUNCTION f()`,
-		notes(), table1("public", "bare", "user_id", topology.KeyInt), table1("public", "full", "user_id", topology.KeyInt), table1("public", "ids", "user_id", topology.KeyInt), table1("public", "fleeting", "user_id", topology.KeyInt),
+		notes(), table1("public", "bare", "user_id", topology.KeyInt), table1("public", "full", "user_id", topology.KeyInt),
+		table1("public", "ids", "user_id", topology.KeyInt), table1("public", "fleeting", "user_id", topology.KeyInt),
 		table1("public", "a", "k", topology.KeyInt), table1("public", "b", "k", topology.KeyInt))
 	w.exec(Source, "INSERT INTO ids SELECT i, i, 'C' || i FROM generate_series(1, 1000) i")
 	outside := w.one(Source, "SELECT min(user_id) FROM ids WHERE NOT "+w.inside(table1("public", "ids", "user_id", topology.KeyInt)))
@@ -77,7 +80,8 @@ CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
 	w.exec(Target, "INSERT INTO a SELECT i FROM generate_series(1, 50) i")
 	r := w.preflight()
 	r.has(t, false, `table public.notes: there is a new column "more"`)
-	r.has(t, false, "table public.bare: it has neither a primary key nor a replica identity index: add one, or ALTER TABLE \"public\".\"bare\" REPLICA IDENTITY FULL")
+	r.has(t, false,
+		"table public.bare: it has neither a primary key nor a replica identity index: add one, or ALTER TABLE \"public\".\"bare\" REPLICA IDENTITY FULL")
 	r.has(t, true, "table public.full: it has no primary key: each UPDATE and DELETE of a row searches")
 	r.has(t, false, "public.fleeting is a foreign or unlogged table")
 	r.has(t, false, "in unique index ids_pkey: "+inside[0])
@@ -98,7 +102,8 @@ func TestPreflightNamesVirtualIdentity(t *testing.T) {
 	if pgtest.Major(t) < 18 {
 		t.Skip("virtual columns came with PostgreSQL 18")
 	}
-	w := newWorld(t, plainRole, `CREATE TABLE notes (id int PRIMARY KEY, user_id int NOT NULL, twice int GENERATED ALWAYS AS (2 * id) VIRTUAL); ALTER TABLE notes REPLICA IDENTITY FULL`, notes())
+	w := newWorld(t, plainRole, `CREATE TABLE notes (id int PRIMARY KEY, user_id int NOT NULL, twice int GENERATED ALWAYS AS (2 * id) VIRTUAL); `+
+		`ALTER TABLE notes REPLICA IDENTITY FULL`, notes())
 	w.preflight().has(t, false, `column "twice" is virtual and part of its REPLICA IDENTITY FULL`)
 	w.exec(Source, "ALTER TABLE notes REPLICA IDENTITY DEFAULT")
 	w.exec(Target, "ALTER TABLE notes REPLICA IDENTITY DEFAULT")
@@ -131,9 +136,12 @@ func TestPreflightNamesBlockers(t *testing.T) {
 }
 
 func TestPreflightNamesMissingRights(t *testing.T) {
-	s := pgtest.Start(t, pgtest.Options{Settings: map[string]string{"wal_level": "replica", "max_replication_slots": "0", "max_slot_wal_keep_size": "100MB", "synchronous_standby_names": "*"}})
+	s := pgtest.Start(t, pgtest.Options{
+		Settings: map[string]string{"wal_level": "replica", "max_replication_slots": "0", "max_slot_wal_keep_size": "100MB", "synchronous_standby_names": "*"},
+	})
 	w := &world{t: t, server: [2]*pgtest.Server{s, s}}
-	s.Exec(t, "postgres", "CREATE ROLE nobody LOGIN; CREATE ROLE somebody; CREATE TABLE notes (id int PRIMARY KEY, user_id int); ALTER TABLE notes OWNER TO somebody; ALTER TABLE notes ENABLE ROW LEVEL SECURITY; GRANT SELECT ON notes TO nobody")
+	s.Exec(t, "postgres", "CREATE ROLE nobody LOGIN; CREATE ROLE somebody; CREATE TABLE notes (id int PRIMARY KEY, user_id int); "+
+		"ALTER TABLE notes OWNER TO somebody; ALTER TABLE notes ENABLE ROW LEVEL SECURITY; GRANT SELECT ON notes TO nobody")
 	w.db = [2]string{"postgres", "postgres"}
 	w.spec = Spec{Cluster: "c", ID: 1, Tables: []Table{notes()}, Ranges: lowerHalf, Source: w.config(Source, "nobody"), Target: w.config(Target, "nobody")}
 	w.m = w.mover()

@@ -56,7 +56,8 @@ func TestNewRanges(t *testing.T) {
 func TestPredicateAgreesWithContain(t *testing.T) {
 	conn := pgtest.Shared(t).Connect(t, "postgres")
 	rapid.Check(t, func(rt *rapid.T) {
-		borders := rapid.SliceOfNDistinct(rapid.OneOf(rapid.Uint64(), rapid.SampledFrom([]uint64{0, 1, 1 << 63, 1<<63 - 1, 1<<64 - 1})), 2, 12, rapid.ID).Draw(rt, "borders")
+		borders := rapid.SliceOfNDistinct(rapid.OneOf(rapid.Uint64(), rapid.SampledFrom([]uint64{0, 1, 1 << 63, 1<<63 - 1, 1<<64 - 1})),
+			2, 12, rapid.ID).Draw(rt, "borders")
 		var list []topology.KeyRange
 		for i := 0; i+1 < len(borders); i += 2 {
 			list = append(list, topology.KeyRange{Start: topology.KeyHash(borders[i]), End: topology.KeyHash(borders[i+1])})

@@ -10,8 +10,8 @@ import (
 	"shardproxy/topology"
 )
 
-// TestTwoMovesExchangeValues has two moves into one target. A row of each source takes the token of a row of the other source, so that the copy of each is in the
-// way of the other stream. Neither stream may need the other one to go first.
+// TestTwoMovesExchangeValues has two moves into one target. A row of each source takes the token of a row of the other
+// source, so that the copy of each is in the way of the other stream. Neither stream may need the other one to go first.
 func TestTwoMovesExchangeValues(t *testing.T) {
 	a := newWorld(t, replicaRole, tokensSchema, tokens())
 	b := newWorldOn(t, [2]*pgtest.Server{a.server[Source], a.server[Target]}, replicaRole, tokensSchema, tokens())

@@ -39,7 +39,8 @@ func TestCopyAndStream(t *testing.T) {
 		"UPDATE notes SET id = id + 200000, user_id = user_id + 1 WHERE id % 13 = 0",
 		"DELETE FROM notes WHERE id % 5 = 0",
 		"BEGIN; DELETE FROM notes; ROLLBACK",
-		"BEGIN; INSERT INTO notes VALUES (-1, 1); SAVEPOINT a; INSERT INTO notes SELECT -i, i FROM generate_series(2, 50) i; ROLLBACK TO a; UPDATE notes SET n = 7 WHERE id = -1; COMMIT",
+		"BEGIN; INSERT INTO notes VALUES (-1, 1); SAVEPOINT a; INSERT INTO notes SELECT -i, i FROM generate_series(2, 50) i; " +
+			"ROLLBACK TO a; UPDATE notes SET n = 7 WHERE id = -1; COMMIT",
 		"UPDATE notes SET body = NULL WHERE id % 17 = 0",
 	} {
 		w.exec(Source, sql)
@@ -226,7 +227,8 @@ func TestPrimaryKeyTakenByAnotherRow(t *testing.T) {
 			outside = append(outside, k)
 		}
 	}
-	w.exec(Source, fmt.Sprintf("INSERT INTO notes VALUES (1, %d, repeat('a', 5000)), (2, %d, repeat('b', 5000)), (9, %d, repeat('c', 5000))", outside[0], outside[1], outside[0]))
+	w.exec(Source, fmt.Sprintf("INSERT INTO notes VALUES (1, %d, repeat('a', 5000)), (2, %d, repeat('b', 5000)), (9, %d, repeat('c', 5000))",
+		outside[0], outside[1], outside[0]))
 	w.copy(CopyOptions{})
 	w.exec(Source, fmt.Sprintf("UPDATE notes SET user_id = %d WHERE id = 1", inside[0]))
 	w.exec(Source, "UPDATE notes SET id = 3 WHERE id = 1")

@@ -20,8 +20,8 @@ ALTER TABLE tokens ALTER body SET STORAGE EXTERNAL;`
 
 func tokens() Table { return table1("public", "tokens", "user_id", topology.KeyInt) }
 
-// hands is a table of rows with unique tokens, on both sides. At most one row of both sides together may have a token. The source begins with the rows of the ranges,
-// and each side has rows of other ranges.
+// hands is a table of rows with unique tokens, on both sides. At most one row of both sides together may have a token.
+// The source begins with the rows of the ranges, and each side has rows of other ranges.
 type hands struct {
 	*world
 	random          *rand.Rand
@@ -236,7 +236,8 @@ func TestUniqueValueOfTwoRows(t *testing.T) {
 	w.same()
 }
 
-// TestUniqueValueGivenUpBehindTheEnd stops a stream at a position before a row gives up its value. This stream leaves the row out, and the next one must insert it.
+// TestUniqueValueGivenUpBehindTheEnd stops a stream at a position before a row gives up its value. This stream leaves
+// the row out, and the next one must insert it.
 func TestUniqueValueGivenUpBehindTheEnd(t *testing.T) {
 	w := newWorld(t, replicaRole, tokensSchema, tokens())
 	h := newHands(w, 0)
@@ -266,8 +267,8 @@ func TestUniqueValueGivenUpBehindTheEnd(t *testing.T) {
 	}
 }
 
-// TestUniqueValueOfHiddenRow has a transaction in the stream that other sessions do not see yet, because it waits for a synchronous replica. So although a query on the
-// source does not find the row, the stream must not leave it out.
+// TestUniqueValueOfHiddenRow has a transaction in the stream that other sessions do not see yet, because it waits for a
+// synchronous replica. So although a query on the source does not find the row, the stream must not leave it out.
 func TestUniqueValueOfHiddenRow(t *testing.T) {
 	source := pgtest.Start(t)
 	w := newWorldOn(t, [2]*pgtest.Server{source, pgtest.Shared(t)}, replicaRole, tokensSchema, tokens())
@@ -281,7 +282,8 @@ func TestUniqueValueOfHiddenRow(t *testing.T) {
 	waitFor("nobody")
 	inserted := make(chan error, 1)
 	insert := func() {
-		_, err := h.conn[Source].Exec(t.Context(), fmt.Sprintf("SET synchronous_commit = on; INSERT INTO tokens VALUES (2, %d, 7)", h.inside[0]), pgx.QueryExecModeSimpleProtocol)
+		_, err := h.conn[Source].Exec(t.Context(), fmt.Sprintf("SET synchronous_commit = on; INSERT INTO tokens VALUES (2, %d, 7)", h.inside[0]),
+			pgx.QueryExecModeSimpleProtocol)
 		inserted <- err
 	}
 	go insert()

@@ -32,7 +32,8 @@ CREATE TABLE "Odd ""Schema"."us'ers" (
 {source: junk text,}
 	name text NOT NULL, big text, doubled text GENERATED ALWAYS AS (name || '/' || name) STORED,
 	num numeric, f8 float8, f4 real, at timestamptz, t timestamp, d date, iv interval, b bytea, j json, jb jsonb, arr int[], texts text[],
-	mood "Odd ""Schema"."Mood", moods "Odd ""Schema"."Mood"[], p "Odd ""Schema".pair, small "Odd ""Schema".small, ip inet, r int4range, c char(5), v varchar(20), bits varbit, ok boolean, u uuid, x xml
+	mood "Odd ""Schema"."Mood", moods "Odd ""Schema"."Mood"[], p "Odd ""Schema".pair, small "Odd ""Schema".small, ` +
+	`ip inet, r int4range, c char(5), v varchar(20), bits varbit, ok boolean, u uuid, x xml
 {target: , "serial no" int GENERATED ALWAYS AS IDENTITY}
 );
 ALTER TABLE "Odd ""Schema"."us'ers" ALTER big SET STORAGE EXTERNAL;
@@ -44,7 +45,8 @@ CREATE TABLE members ("user" bigint, project bigint, "select" int, note text, PR
 	FOREIGN KEY ("user", project) REFERENCES projects (creator_user_id, id) ON DELETE CASCADE ON UPDATE CASCADE);
 CREATE TABLE events (at date NOT NULL, user_id int NOT NULL, no int, payload jsonb, PRIMARY KEY (user_id, no, at)) PARTITION BY RANGE (at);
 CREATE TABLE "events 1" PARTITION OF events FOR VALUES FROM ('2020-01-01') TO ('2020-07-01');
-{source: CREATE TABLE events_2 (no int NOT NULL, payload jsonb, user_id int NOT NULL, at date NOT NULL); ALTER TABLE events ATTACH PARTITION events_2 FOR VALUES FROM ('2020-07-01') TO ('2021-01-01');}
+{source: CREATE TABLE events_2 (no int NOT NULL, payload jsonb, user_id int NOT NULL, at date NOT NULL); ` +
+	`ALTER TABLE events ATTACH PARTITION events_2 FOR VALUES FROM ('2020-07-01') TO ('2021-01-01');}
 {target: CREATE TABLE events_2 PARTITION OF events FOR VALUES FROM ('2020-07-01') TO ('2021-01-01');}
 CREATE TABLE full_identity (k smallint NOT NULL, id int PRIMARY KEY, body text);
 ALTER TABLE full_identity REPLICA IDENTITY FULL; ALTER TABLE full_identity ALTER body SET STORAGE EXTERNAL;
@@ -68,7 +70,8 @@ CREATE FUNCTION shardproxy.refuse_foreign() RETURNS trigger LANGUAGE plpgsql AS 
 `
 
 func fenceTable(t Table) string {
-	return fmt.Sprintf("CREATE TRIGGER shardproxy_owner AFTER INSERT OR DELETE OR UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION shardproxy.refuse_foreign();\n", t.TableName.SQL())
+	return fmt.Sprintf("CREATE TRIGGER shardproxy_owner AFTER INSERT OR DELETE OR UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION shardproxy.refuse_foreign();\n",
+		t.TableName.SQL())
 }
 
 func zooTables() []Table {
@@ -224,7 +227,8 @@ func zooStatement(rng *rand.Rand, keys, base int) string {
 	const users = `"Odd ""Schema"."us'ers"`
 	switch rng.IntN(26) {
 	case 0, 1, 2:
-		return fmt.Sprintf(`INSERT INTO %s ("I d", name, big, num, f8, f4, at, t, d, iv, b, j, jb, arr, texts, mood, moods, p, small, ip, r, c, v, bits, ok, u, x) OVERRIDING SYSTEM VALUE
+		return fmt.Sprintf(`INSERT INTO %s ("I d", name, big, num, f8, f4, at, t, d, iv, b, j, jb, arr, `+
+			`texts, mood, moods, p, small, ip, r, c, v, bits, ok, u, x) OVERRIDING SYSTEM VALUE
 			SELECT %d, 'n%d', %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s ON CONFLICT DO NOTHING`,
 			users, k(), rng.IntN(100), text(),
 			pick(rng, "NULL", "'NaN'", "1.500", "-99999999999999999999.0000001", "'Infinity'"),
@@ -236,8 +240,10 @@ func zooStatement(rng *rand.Rand, keys, base int) string {
 			pick(rng, "'{1,NULL,3}'::int[]", "'[0:1]={1,2}'", "'{}'", "'{{1,2},{3,4}}'", "NULL"), pick(rng, `'{"a,b","\"",NULL,""}'::text[]`, "NULL"),
 			pick(rng, `'sad'::"Odd ""Schema"."Mood"`, `'o,k "'`, "NULL"), pick(rng, `'{sad,happy,NULL}'::"Odd ""Schema"."Mood"[]`, "'{}'", "NULL"),
 			pick(rng, `ROW(1, 'x,"y', 'happy')::"Odd ""Schema".pair`, `ROW(NULL, '', NULL)::"Odd ""Schema".pair`, "NULL"), pick(rng, "12.50", "NULL"),
-			pick(rng, "'::1/64'::inet", "NULL"), pick(rng, "'[1,5)'::int4range", "'empty'", "'(,)'", "NULL"), pick(rng, "'ab'", "NULL"), pick(rng, "'va r '", "NULL"),
-			pick(rng, "B'101'::varbit", "B''", "NULL"), pick(rng, "true", "NULL"), pick(rng, "'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::uuid", "NULL"), pick(rng, "'<a b=\"c\"/>'::xml", "NULL"))
+			pick(rng, "'::1/64'::inet", "NULL"), pick(rng, "'[1,5)'::int4range", "'empty'", "'(,)'", "NULL"),
+			pick(rng, "'ab'", "NULL"), pick(rng, "'va r '", "NULL"),
+			pick(rng, "B'101'::varbit", "B''", "NULL"), pick(rng, "true", "NULL"),
+			pick(rng, "'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::uuid", "NULL"), pick(rng, "'<a b=\"c\"/>'::xml", "NULL"))
 	case 3:
 		return fmt.Sprintf(`UPDATE %s SET name = name || '!' , num = num + 1 WHERE "I d" = %d`, users, k())
 	case 4:
@@ -255,11 +261,13 @@ func zooStatement(rng *rand.Rand, keys, base int) string {
 	case 12:
 		return fmt.Sprintf("UPDATE projects SET id = %d, creator_user_id = %d, n = 0 WHERE id = %d", id(), k(), id())
 	case 13:
-		return fmt.Sprintf("INSERT INTO members SELECT creator_user_id, id, %d, %s FROM projects WHERE id BETWEEN %d AND %d ON CONFLICT DO NOTHING", rng.IntN(3), text(), id(), id())
+		return fmt.Sprintf("INSERT INTO members SELECT creator_user_id, id, %d, %s FROM projects WHERE id BETWEEN %d AND %d ON CONFLICT DO NOTHING",
+			rng.IntN(3), text(), id(), id())
 	case 14:
 		return fmt.Sprintf("UPDATE members SET note = %s, \"select\" = \"select\" + %d WHERE \"user\" = %d", text(), rng.IntN(2), k())
 	case 15:
-		return fmt.Sprintf("INSERT INTO events SELECT DATE '2020-01-01' + %d, %d, %d, '{\"a\": %d}' ON CONFLICT DO NOTHING", rng.IntN(366), k(), rng.IntN(5), rng.IntN(9))
+		return fmt.Sprintf("INSERT INTO events SELECT DATE '2020-01-01' + %d, %d, %d, '{\"a\": %d}' ON CONFLICT DO NOTHING",
+			rng.IntN(366), k(), rng.IntN(5), rng.IntN(9))
 	case 16:
 		return fmt.Sprintf("UPDATE events SET at = DATE '2020-01-01' + %d, payload = NULL WHERE user_id = %d", rng.IntN(366), k()) // to another partition
 	case 17:
@@ -269,14 +277,17 @@ func zooStatement(rng *rand.Rand, keys, base int) string {
 	case 19:
 		return fmt.Sprintf("UPDATE full_identity SET k = %d WHERE id = %d; DELETE FROM full_identity WHERE id = %d", k(), id(), id())
 	case 20:
-		return fmt.Sprintf("INSERT INTO by_index VALUES (%d, %d, 'b%d', %s, %d) ON CONFLICT (id) DO UPDATE SET k = EXCLUDED.k, c = EXCLUDED.c", k(), base+rng.IntN(50), rng.IntN(50), text(), id())
+		return fmt.Sprintf("INSERT INTO by_index VALUES (%d, %d, 'b%d', %s, %d) ON CONFLICT (id) DO UPDATE SET k = EXCLUDED.k, c = EXCLUDED.c",
+			k(), base+rng.IntN(50), rng.IntN(50), text(), id())
 	case 21, 22:
 		return fmt.Sprintf("INSERT INTO twins (k, body, p, j, n, arr) SELECT %s, %s, point(1, -0.0), '{\"a\":  1}', %s, %s FROM generate_series(1, %d)",
-			pick(rng, fmt.Sprint(k()), fmt.Sprint(k()), "NULL"), text(), pick(rng, "1.0", "1.00", "NULL"), pick(rng, "'[0:1]={1,2}'::int[]", "array_remove('{1,NULL}'::int[], NULL)", "NULL"), 1+rng.IntN(3))
+			pick(rng, fmt.Sprint(k()), fmt.Sprint(k()), "NULL"), text(), pick(rng, "1.0", "1.00", "NULL"),
+			pick(rng, "'[0:1]={1,2}'::int[]", "array_remove('{1,NULL}'::int[], NULL)", "NULL"), 1+rng.IntN(3))
 	case 23:
 		return fmt.Sprintf("UPDATE twins SET k = %d WHERE ctid = (SELECT ctid FROM twins WHERE k = %d LIMIT 1)", k(), k())
 	case 24:
-		return fmt.Sprintf("DELETE FROM twins WHERE ctid = (SELECT ctid FROM twins WHERE k = %d LIMIT 1); UPDATE twins SET n = NULL, body = %s WHERE k = %d", k(), text(), k())
+		return fmt.Sprintf("DELETE FROM twins WHERE ctid = (SELECT ctid FROM twins WHERE k = %d LIMIT 1); UPDATE twins SET n = NULL, body = %s WHERE k = %d",
+			k(), text(), k())
 	default:
 		return fmt.Sprintf("UPDATE by_index SET a = a + %d, k = %d WHERE id = %d; DELETE FROM by_index WHERE id = %d", base+100, k(), id(), id())
 	}
@@ -321,7 +332,8 @@ func TestKilledAtRandom(t *testing.T) {
 	ws := w.write(Source, seed, 3, 200, 0)
 	ws.await(t, 500)
 	kill := func(side Side) {
-		w.exec(side, fmt.Sprintf("SELECT pg_terminate_backend(pid) FROM (SELECT pid FROM pg_stat_activity WHERE application_name = %s ORDER BY random() LIMIT 1) p", literal(w.m.Name())))
+		w.exec(side, fmt.Sprintf("SELECT pg_terminate_backend(pid) "+
+			"FROM (SELECT pid FROM pg_stat_activity WHERE application_name = %s ORDER BY random() LIMIT 1) p", literal(w.m.Name())))
 	}
 	copied := false
 	for attempt := 0; !copied; attempt++ {
@@ -427,19 +439,22 @@ func TestReverse(t *testing.T) {
 func (w *world) outside(side Side) string {
 	s := ""
 	for _, t := range w.spec.Tables {
-		s += w.one(side, fmt.Sprintf("SELECT md5(coalesce(string_agg(x::text, ',' ORDER BY x::text), '')) FROM %s x WHERE NOT %s", t.TableName.SQL(), w.inside(t)))
+		s += w.one(side,
+			fmt.Sprintf("SELECT md5(coalesce(string_agg(x::text, ',' ORDER BY x::text), '')) FROM %s x WHERE NOT %s", t.TableName.SQL(), w.inside(t)))
 	}
 	return s
 }
 
 // writeInside lets writers only write rows of the ranges. A trigger refuses rows that would leave the ranges, as a fence does.
 func (w *world) writeInside(side Side, seed uint64) *writers {
-	w.exec(side, `CREATE OR REPLACE FUNCTION only_inside() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'outside' USING ERRCODE = '23503'; END $$`)
+	w.exec(side,
+		`CREATE OR REPLACE FUNCTION only_inside() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'outside' USING ERRCODE = '23503'; END $$`)
 	for _, t := range w.spec.Tables {
 		for _, row := range []string{"NEW", "OLD"} {
 			event := map[string]string{"NEW": "INSERT OR UPDATE", "OLD": "DELETE OR UPDATE"}[row]
 			cond := strings.ReplaceAll(w.inside(t), quote(t.Key), row+"."+quote(t.Key))
-			w.exec(side, fmt.Sprintf("CREATE OR REPLACE TRIGGER only_inside_%s AFTER %s ON %s FOR EACH ROW WHEN (NOT %s) EXECUTE FUNCTION only_inside()", row, event, t.TableName.SQL(), cond))
+			w.exec(side, fmt.Sprintf("CREATE OR REPLACE TRIGGER only_inside_%s AFTER %s ON %s FOR EACH ROW WHEN (NOT %s) EXECUTE FUNCTION only_inside()",
+				row, event, t.TableName.SQL(), cond))
 		}
 	}
 	return w.write(side, seed, 3, 200, 1_000_000)

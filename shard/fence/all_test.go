@@ -51,7 +51,8 @@ func TestAll(t *testing.T) {
 		}
 		return f(s.query)
 	}
-	const odd = `; public.odd: it has no fence, as its rows cannot be placed: shard key public.odd.user_id: type json cannot be a shard key; integers, numeric, texts and uuid can`
+	const odd = `; public.odd: it has no fence, as its rows cannot be placed: shard key public.odd.user_id: type json cannot be a shard key; ` +
+		`integers, numeric, texts and uuid can`
 	want := []string{
 		"a: epoch 0, 2 tables, changed false; the shard has no fence" + odd,
 		"b: epoch 0, 0 tables, changed false; shard b: connection refused",
@@ -85,7 +86,8 @@ func TestAll(t *testing.T) {
 	}
 
 	shards[0].set(State{Shard: "a", Epoch: 9})
-	if got := summary(InstallAll(t.Context(), snap, onShard))[0]; got != "a: epoch 9, 2 tables, changed false"+odd+"; the fence is at epoch 9, above the map's 7" {
+	if got := summary(InstallAll(t.Context(), snap, onShard))[0]; got != "a: epoch 9, 2 tables, changed false"+
+		odd+"; the fence is at epoch 9, above the map's 7" {
 		t.Errorf("InstallAll on a fence of a later epoch = %s", got)
 	}
 	if got := summary(CheckAll(t.Context(), snap, onShard))[0]; got != "a: epoch 9, 2 tables, changed false; the fence is at epoch 9, above the map's 7"+odd {

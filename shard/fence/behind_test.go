@@ -14,7 +14,9 @@ import (
 func TestBehindMap(t *testing.T) {
 	content := topology.Content{
 		Cluster: "c", Epoch: 9, Ranges: topology.EqualRanges(2),
-		Shards: []topology.Shard{{Name: "a", Nodes: []topology.Node{{Host: "a", Port: 1, Database: "d"}}}, {Name: "b", Nodes: []topology.Node{{Host: "b", Port: 1, Database: "d"}}}},
+		Shards: []topology.Shard{
+			{Name: "a", Nodes: []topology.Node{{Host: "a", Port: 1, Database: "d"}}}, {Name: "b", Nodes: []topology.Node{{Host: "b", Port: 1, Database: "d"}}},
+		},
 	}
 	snap, err := topology.New(content)
 	if err != nil {

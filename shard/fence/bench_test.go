@@ -107,7 +107,8 @@ func BenchmarkStatement(b *testing.B) {
 				if name == "insert" {
 					s.must(s.conn, "DELETE FROM users")
 				}
-				measure(b, s, statements, "statement", fmt.Sprintf("DO $$ DECLARE key bigint; BEGIN FOR key IN SELECT id FROM keys LIMIT %d LOOP %s; END LOOP; END $$", statements, sql))
+				measure(b, s, statements, "statement",
+					fmt.Sprintf("DO $$ DECLARE key bigint; BEGIN FOR key IN SELECT id FROM keys LIMIT %d LOOP %s; END LOOP; END $$", statements, sql))
 			})
 		})
 	}
@@ -115,7 +116,9 @@ func BenchmarkStatement(b *testing.B) {
 
 // BenchmarkRow measures one row of a statement that writes many.
 func BenchmarkRow(b *testing.B) {
-	for name, sql := range map[string]string{"insert": "INSERT INTO users SELECT id, 0 FROM keys", "update": "UPDATE users SET n = n + 1", "delete": "DELETE FROM users"} {
+	for name, sql := range map[string]string{
+		"insert": "INSERT INTO users SELECT id, 0 FROM keys", "update": "UPDATE users SET n = n + 1", "delete": "DELETE FROM users",
+	} {
 		b.Run(name, func(b *testing.B) {
 			benchShards(b, func(b *testing.B, s *shard) {
 				if name == "insert" {

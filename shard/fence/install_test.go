@@ -47,7 +47,8 @@ func (s *shard) picture() string {
 // partition.
 func (s *shard) triggers() []string {
 	s.Helper()
-	text := s.one(`SELECT coalesce(string_agg(concat_ws(' ', c.relname, tgname || CASE WHEN tgparentid <> 0 THEN '+' ELSE '' END), ',' ORDER BY c.relname, tgname), '')
+	text := s.one(`SELECT coalesce(string_agg(concat_ws(' ', c.relname, tgname || CASE WHEN tgparentid <> 0 THEN '+' ELSE '' END), ',' ` +
+		`ORDER BY c.relname, tgname), '')
 		FROM pg_trigger t JOIN pg_class c ON c.oid = tgrelid WHERE tgname LIKE 'shardproxy%'`)
 	if text == "" {
 		return nil
@@ -129,36 +130,85 @@ func TestInstallMakesTheTableOfCommits(t *testing.T) {
 
 // TestInstallMends breaks a fence in many ways. Each time, Check reports the damage and Install mends it.
 func TestInstallMends(t *testing.T) {
-	s := newShard(t, "CREATE TABLE users (id int PRIMARY KEY, other int); CREATE TABLE plans (id int); CREATE TABLE events (user_id int, at int) PARTITION BY LIST (at); CREATE TABLE events_1 PARTITION OF events FOR VALUES IN (1)")
+	s := newShard(t, "CREATE TABLE users (id int PRIMARY KEY, other int); CREATE TABLE plans (id int); "+
+		"CREATE TABLE events (user_id int, at int) PARTITION BY LIST (at); CREATE TABLE events_1 PARTITION OF events FOR VALUES IN (1)")
 	st := State{Shard: "s1", Epoch: 3, Owned: half(false)}
 	s.install(st)
 	sound := s.triggers()
 	const otherTable = "on another table"
 	for _, test := range []struct{ name, sql, want string }{
 		{"trigger dropped", "DROP TRIGGER shardproxy_epoch ON users", "public.users: trigger shardproxy_epoch is missing"},
-		{"triggers dropped", "DROP TRIGGER shardproxy_owner_insert ON users; DROP TRIGGER shardproxy_epoch ON events_1; DROP TRIGGER shardproxy_epoch ON plans", "public.events_1: trigger shardproxy_epoch is missing\npublic.plans: trigger shardproxy_epoch is missing\npublic.users: trigger shardproxy_owner_insert is missing"},
-		{"parts dropped", "DROP TRIGGER shardproxy_owner_parts_insert ON events", "public.events: trigger shardproxy_owner_parts_insert is missing"},
-		{"disabled", "ALTER TABLE users DISABLE TRIGGER shardproxy_owner_update", "public.users: trigger shardproxy_owner_update is disabled, or enabled otherwise than by default"},
-		{"for replicas only", "ALTER TABLE plans ENABLE REPLICA TRIGGER shardproxy_epoch", "public.plans: trigger shardproxy_epoch is disabled, or enabled otherwise than by default"},
-		{"disabled in a partition", "ALTER TABLE events_1 DISABLE TRIGGER shardproxy_owner_parts_delete", "public.events_1: trigger shardproxy_owner_parts_delete is disabled, or enabled otherwise than by default"},
 		{
-			"another key", `CREATE OR REPLACE TRIGGER shardproxy_owner_delete AFTER DELETE ON users FOR EACH ROW WHEN (NOT shardproxy.owns(hashint8extended(OLD.other, 8816678312871386365))) EXECUTE FUNCTION shardproxy.refuse_foreign()`,
+			"triggers dropped", "DROP TRIGGER shardproxy_owner_insert ON users; DROP TRIGGER shardproxy_epoch ON events_1; DROP TRIGGER shardproxy_epoch " +
+				"ON plans", "public.events_1: trigger shardproxy_epoch is missing\n" +
+				"public.plans: trigger shardproxy_epoch is missing\npublic.users: trigger shardproxy_owner_insert is missing",
+		},
+		{"parts dropped", "DROP TRIGGER shardproxy_owner_parts_insert ON events", "public.events: trigger shardproxy_owner_parts_insert is missing"},
+		{
+			"disabled", "ALTER TABLE users DISABLE TRIGGER shardproxy_owner_update",
+			"public.users: trigger shardproxy_owner_update is disabled, or enabled otherwise than by default",
+		},
+		{
+			"for replicas only", "ALTER TABLE plans ENABLE REPLICA TRIGGER shardproxy_epoch",
+			"public.plans: trigger shardproxy_epoch is disabled, or enabled otherwise than by default",
+		},
+		{
+			"disabled in a partition", "ALTER TABLE events_1 DISABLE TRIGGER shardproxy_owner_parts_delete",
+			"public.events_1: trigger shardproxy_owner_parts_delete is disabled, or enabled otherwise than by default",
+		},
+		{
+			"another key", `CREATE OR REPLACE TRIGGER shardproxy_owner_delete AFTER DELETE ON users ` +
+				`FOR EACH ROW WHEN (NOT shardproxy.owns(hashint8extended(OLD.other, 8816678312871386365))) EXECUTE FUNCTION shardproxy.refuse_foreign()`,
 			"public.users: trigger shardproxy_owner_delete is another one: it was made for another key, or changed",
 		},
-		{"another function", `CREATE FUNCTION mine() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'; CREATE OR REPLACE TRIGGER shardproxy_epoch BEFORE INSERT OR DELETE OR UPDATE OR TRUNCATE ON plans FOR EACH STATEMENT EXECUTE FUNCTION mine()`, "public.plans: trigger shardproxy_epoch is another one: it was made for another key, or changed"},
-		{"owner of a reference table", `CREATE TRIGGER shardproxy_owner_insert AFTER INSERT ON plans FOR EACH ROW WHEN (false) EXECUTE FUNCTION shardproxy.refuse_foreign()`, "public.plans: trigger shardproxy_owner_insert does not belong there"},
-		{"under another name", `CREATE TRIGGER mine AFTER INSERT ON users FOR EACH ROW EXECUTE FUNCTION shardproxy.refuse_foreign()`, "public.users: trigger mine does not belong there"},
-		{otherTable, `CREATE SCHEMA pgx; CREATE VIEW odd AS SELECT 1 AS id; CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON shardproxy.commits EXECUTE FUNCTION shardproxy.refuse_stale()`, "shardproxy.commits: trigger shardproxy_epoch does not belong there"},
-		{"owns edited", `DO $$ BEGIN EXECUTE (SELECT replace(pg_get_functiondef('shardproxy.owns'::regproc), 'RETURN (', 'RETURN true OR (') ); END $$`, "function shardproxy.owns was changed"},
-		{"owns rewritten", `CREATE OR REPLACE FUNCTION shardproxy.owns(hash bigint) RETURNS boolean LANGUAGE sql AS 'SELECT true'`, "function shardproxy.owns was changed"},
-		{"owns of other keys", `DO $$ BEGIN EXECUTE (SELECT replace(pg_get_functiondef('shardproxy.owns'::regproc), ',0}', ',1}') ); END $$`, "by its fence of epoch 3 the shard owns other keys than the map says"},
-		{"function of the epoch edited", `CREATE OR REPLACE FUNCTION shardproxy.refuse_stale() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'`, "function shardproxy.refuse_stale was changed"},
-		{"options changed", `ALTER FUNCTION shardproxy.owns SECURITY DEFINER; ALTER FUNCTION shardproxy.refuse_foreign SET work_mem = '1MB'`, "function shardproxy.owns was changed\nfunction shardproxy.refuse_foreign was changed"},
+		{
+			"another function", `CREATE FUNCTION mine() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'; ` +
+				`CREATE OR REPLACE TRIGGER shardproxy_epoch BEFORE INSERT OR DELETE OR UPDATE OR TRUNCATE ON plans FOR EACH STATEMENT EXECUTE FUNCTION mine()`,
+			"public.plans: trigger shardproxy_epoch is another one: it was made for another key, or changed",
+		},
+		{
+			"owner of a reference table", `CREATE TRIGGER shardproxy_owner_insert AFTER INSERT ON plans ` +
+				`FOR EACH ROW WHEN (false) EXECUTE FUNCTION shardproxy.refuse_foreign()`, "public.plans: trigger shardproxy_owner_insert does not belong there",
+		},
+		{
+			"under another name", `CREATE TRIGGER mine AFTER INSERT ON users FOR EACH ROW EXECUTE FUNCTION shardproxy.refuse_foreign()`,
+			"public.users: trigger mine does not belong there",
+		},
+		{
+			otherTable, `CREATE SCHEMA pgx; CREATE VIEW odd AS SELECT 1 AS id; CREATE TRIGGER shardproxy_epoch BEFORE INSERT ` +
+				`ON shardproxy.commits EXECUTE FUNCTION shardproxy.refuse_stale()`, "shardproxy.commits: trigger shardproxy_epoch does not belong there",
+		},
+		{
+			"owns edited", `DO $$ BEGIN EXECUTE (SELECT replace(pg_get_functiondef('shardproxy.owns'::regproc), 'RETURN (', 'RETURN true OR (') ); END $$`,
+			"function shardproxy.owns was changed",
+		},
+		{
+			"owns rewritten", `CREATE OR REPLACE FUNCTION shardproxy.owns(hash bigint) RETURNS boolean LANGUAGE sql AS 'SELECT true'`,
+			"function shardproxy.owns was changed",
+		},
+		{
+			"owns of other keys", `DO $$ BEGIN EXECUTE (SELECT replace(pg_get_functiondef('shardproxy.owns'::regproc), ',0}', ',1}') ); END $$`,
+			"by its fence of epoch 3 the shard owns other keys than the map says",
+		},
+		{
+			"function of the epoch edited", `CREATE OR REPLACE FUNCTION shardproxy.refuse_stale() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'`,
+			"function shardproxy.refuse_stale was changed",
+		},
+		{
+			"options changed", `ALTER FUNCTION shardproxy.owns SECURITY DEFINER; ALTER FUNCTION shardproxy.refuse_foreign SET work_mem = '1MB'`,
+			"function shardproxy.owns was changed\nfunction shardproxy.refuse_foreign was changed",
+		},
 		{"rights on a function", `REVOKE EXECUTE ON FUNCTION shardproxy.owns FROM PUBLIC`, "function shardproxy.owns may not be called by everybody"},
 		{"rights on the schema", `REVOKE USAGE ON SCHEMA shardproxy FROM PUBLIC`, "not everybody may read shardproxy.fence"},
 		{"rights on the table", `REVOKE SELECT ON shardproxy.fence FROM PUBLIC`, "not everybody may read shardproxy.fence"},
 		{"row deleted", `DELETE FROM shardproxy.fence`, "the shard has no fence"},
-		{"functions dropped", `DROP FUNCTION shardproxy.owns CASCADE`, "function shardproxy.owns is missing\npublic.events: trigger shardproxy_owner_parts_insert is missing\npublic.events: trigger shardproxy_owner_parts_delete is missing\npublic.events: trigger shardproxy_owner_parts_update is missing\npublic.users: trigger shardproxy_owner_insert is missing\npublic.users: trigger shardproxy_owner_delete is missing\npublic.users: trigger shardproxy_owner_update is missing"},
+		{
+			"functions dropped", `DROP FUNCTION shardproxy.owns CASCADE`,
+			"function shardproxy.owns is missing\npublic.events: trigger shardproxy_owner_parts_insert is missing\n" +
+				"public.events: trigger shardproxy_owner_parts_delete is missing\npublic.events: trigger shardproxy_owner_parts_update is missing\n" +
+				"public.users: trigger shardproxy_owner_insert is missing\npublic.users: trigger shardproxy_owner_delete is missing\n" +
+				"public.users: trigger shardproxy_owner_update is missing",
+		},
 		{"all dropped", "DROP SCHEMA shardproxy CASCADE", "the shard has no fence"},
 	} {
 		s.must(s.conn, test.sql)
@@ -215,7 +265,9 @@ func TestInstallFollowsTheRules(t *testing.T) {
 		t.Errorf("Install after a table and its key were renamed changed the fence (-before +after):\n%s", cmp.Diff(before, after))
 	}
 
-	s.rules = topology.KeyRules{Explicit: map[topology.TableName]string{plans: "nosuch"}, Reference: map[topology.TableName]bool{{Schema: "public", Name: "people"}: true}}
+	s.rules = topology.KeyRules{
+		Explicit: map[topology.TableName]string{plans: "nosuch"}, Reference: map[topology.TableName]bool{{Schema: "public", Name: "people"}: true},
+	}
 	s.install(st)
 	if diff := cmp.Diff(append([]string{"people shardproxy_epoch"}, withOwner("plans")...), s.triggers()); diff != "" {
 		t.Errorf("triggers after Install, which leaves a table that cannot be placed (-want +got):\n%s", diff)
@@ -236,7 +288,8 @@ func TestInstallLeavesALaterFence(t *testing.T) {
 	if found := s.check(old); !slices.Equal(found, []string{above}) {
 		t.Errorf("Check by an old map = %q, want %q", found, above)
 	}
-	s.must(s.conn, "DROP TRIGGER shardproxy_epoch ON users; CREATE TABLE projects (creator_user_id int); REVOKE EXECUTE ON FUNCTION shardproxy.owns FROM PUBLIC")
+	s.must(s.conn,
+		"DROP TRIGGER shardproxy_epoch ON users; CREATE TABLE projects (creator_user_id int); REVOKE EXECUTE ON FUNCTION shardproxy.owns FROM PUBLIC")
 	s.install(old)
 	if diff := cmp.Diff(later, s.read()); diff != "" {
 		t.Errorf("the fence after Install by an old map (-want +got):\n%s", diff)
@@ -270,7 +323,8 @@ func TestInstallLeavesALaterFence(t *testing.T) {
 func TestOrdinaryRoles(t *testing.T) {
 	s := newShard(t, "")
 	owner, writer := s.db+"_owner", s.db+"_writer"
-	s.must(s.conn, fmt.Sprintf(`CREATE ROLE %[2]s LOGIN; CREATE ROLE %[3]s LOGIN; GRANT CREATE ON DATABASE %[1]s TO %[2]s; GRANT CREATE ON SCHEMA public TO %[2]s;
+	s.must(s.conn,
+		fmt.Sprintf(`CREATE ROLE %[2]s LOGIN; CREATE ROLE %[3]s LOGIN; GRANT CREATE ON DATABASE %[1]s TO %[2]s; GRANT CREATE ON SCHEMA public TO %[2]s;
 		ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC`, s.db, owner, writer))
 	t.Cleanup(func() { // roles are not dropped with the database
 		sql := fmt.Sprintf("RESET ROLE; DROP OWNED BY %[1]s, %[2]s CASCADE; DROP ROLE %[1]s, %[2]s", owner, writer)
@@ -278,7 +332,8 @@ func TestOrdinaryRoles(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	s.must(s.conn, "SET ROLE "+owner+"; ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC; CREATE TABLE users (id int PRIMARY KEY); GRANT INSERT ON users TO "+writer)
+	s.must(s.conn, "SET ROLE "+owner+"; ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC; "+
+		"CREATE TABLE users (id int PRIMARY KEY); GRANT INSERT ON users TO "+writer)
 	lower, upper := keys(2)
 	st := State{Shard: "s1", Epoch: 3, Owned: half(false)}
 	s.install(st)

@@ -24,7 +24,8 @@ func partitioned(t *testing.T) (*shard, State) {
 func TestPartitionsCreatedLater(t *testing.T) {
 	s, st := partitioned(t)
 	s.must(s.conn, `CREATE TABLE events_2 PARTITION OF events FOR VALUES FROM (10) TO (20) PARTITION BY LIST (at);
-		CREATE TABLE events_2_a PARTITION OF events_2 FOR VALUES IN (10); CREATE TABLE events_2_b (LIKE events); ALTER TABLE events_2 ATTACH PARTITION events_2_b FOR VALUES IN (11)`)
+		CREATE TABLE events_2_a PARTITION OF events_2 FOR VALUES IN (10); CREATE TABLE events_2_b (LIKE events); `+
+		`ALTER TABLE events_2 ATTACH PARTITION events_2_b FOR VALUES IN (11)`)
 	lower, upper := keys(1)
 	fresh := s.session(5)
 	for _, at := range []int{1, 10, 11} {
@@ -125,7 +126,8 @@ func TestKeyOfPartitionsChanges(t *testing.T) {
 	if (got == "") != lowerOne || got != "" && got != foreignRow {
 		t.Errorf("INSERT into a partition by the new key = %q, want no error: %v, else %q", got, lowerOne, foreignRow)
 	}
-	if got := refusal(s.exec(s.conn, "CREATE OR REPLACE TRIGGER shardproxy_owner_parts_insert AFTER INSERT ON events_1 EXECUTE FUNCTION shardproxy.refuse_foreign()")); !strings.HasPrefix(got, "42710 ") {
+	if got := refusal(s.exec(s.conn, "CREATE OR REPLACE TRIGGER shardproxy_owner_parts_insert AFTER INSERT "+
+		"ON events_1 EXECUTE FUNCTION shardproxy.refuse_foreign()")); !strings.HasPrefix(got, "42710 ") {
 		t.Errorf("CREATE OR REPLACE of a copied trigger on a partition = %q, want 42710 from PostgreSQL", got)
 	}
 }
@@ -137,7 +139,9 @@ func TestInheritance(t *testing.T) {
 	s.install(State{Shard: "s1", Epoch: 5, Owned: half(false)})
 	for epoch, want := range map[topology.Epoch]string{5: foreignRow, 4: staleWrite} {
 		conn := s.session(epoch)
-		for _, sql := range []string{"UPDATE base SET n = 1", "UPDATE child SET n = 1", fmt.Sprintf("INSERT INTO child VALUES (%d, 0, 0)", upper[0]), "DELETE FROM base"} {
+		for _, sql := range []string{
+			"UPDATE base SET n = 1", "UPDATE child SET n = 1", fmt.Sprintf("INSERT INTO child VALUES (%d, 0, 0)", upper[0]), "DELETE FROM base",
+		} {
 			if got := refusal(s.exec(conn, sql)); got != want {
 				t.Errorf("%s at epoch %d = %q, want %q", sql, epoch, got, want)
 			}

@@ -76,7 +76,8 @@ func TestSetRefuses(t *testing.T) {
 	}
 	s.must(s.conn, "CREATE TABLE orders (user_id int); ALTER TABLE plans DISABLE TRIGGER ALL")
 	var gaps *IncompleteError
-	if err := set(next, s.tables()); !errors.As(err, &gaps) || len(gaps.Problems) != 5 || !strings.Contains(err.Error(), "public.orders: trigger shardproxy_epoch is missing") {
+	if err := set(next, s.tables()); !errors.As(err, &gaps) || len(gaps.Problems) != 5 ||
+		!strings.Contains(err.Error(), "public.orders: trigger shardproxy_epoch is missing") {
 		t.Errorf("Set with missing triggers = %v, want an IncompleteError with 5 problems", err)
 	}
 	s.must(s.conn, "DROP SCHEMA shardproxy CASCADE")
@@ -120,7 +121,8 @@ func TestSetWaitsForWriters(t *testing.T) {
 	s.must(writer, "BEGIN; DELETE FROM users WHERE false")
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := Set(canceled, inspect.Over(s.session(0).PgConn()), State{Shard: "s1", Epoch: 7}, s.tables()); !errors.Is(err, context.Canceled) || errors.Is(err, ErrBusy) {
+	if err := Set(canceled, inspect.Over(s.session(0).PgConn()), State{Shard: "s1", Epoch: 7}, s.tables()); !errors.Is(err, context.Canceled) ||
+		errors.Is(err, ErrBusy) {
 		t.Errorf("Set with a cancelled ctx = %v, want context.Canceled", err)
 	}
 }
@@ -323,7 +325,8 @@ func TestWritersMeetSets(t *testing.T) {
 				default:
 				}
 				// The epoch is read before the write, as a proxy reads its map, and may be outdated at the write.
-				err := s.exec(conn, fmt.Sprintf("SELECT set_config('shardproxy.epoch', epoch::text, false) FROM shardproxy.fence; INSERT INTO log VALUES (%d, current_setting('shardproxy.epoch')::bigint)", mine[i%len(mine)]))
+				err := s.exec(conn, fmt.Sprintf("SELECT set_config('shardproxy.epoch', epoch::text, false) FROM shardproxy.fence; "+
+					"INSERT INTO log VALUES (%d, current_setting('shardproxy.epoch')::bigint)", mine[i%len(mine)]))
 				if got := refusal(err); got != "" && got != staleWrite && got != foreignRow {
 					t.Errorf("INSERT = %q, want no error, %q or %q", got, staleWrite, foreignRow)
 					return
@@ -368,7 +371,8 @@ func TestSetKnowsTablesInTheMaking(t *testing.T) {
 	_, upper := keys(1)
 	client := s.session(5)
 	s.must(client, "BEGIN; CREATE TABLE orders (user_id int)")
-	s.must(client, strings.Join(Triggers(Table{TableName: topology.TableName{Schema: "public", Name: "orders"}, Key: "user_id", KeyType: topology.KeyInt}), ";"))
+	s.must(client,
+		strings.Join(Triggers(Table{TableName: topology.TableName{Schema: "public", Name: "orders"}, Key: "user_id", KeyType: topology.KeyInt}), ";"))
 	tables := s.tables()
 	if err := Set(t.Context(), s.query, next, tables); !errors.Is(err, ErrBusy) {
 		t.Errorf("Set while a table is being created = %v, want ErrBusy", err)

@@ -44,7 +44,8 @@ func TestBuildParts(t *testing.T) {
 	snap := c.Map()
 	for id := range int64(20) {
 		shard := snap.Shards[snap.Owner(topology.HashInt(id))].Name
-		c.run(shard, fmt.Sprintf("INSERT INTO events VALUES (%[1]d, %[1]d, 'a'); INSERT INTO people VALUES (%[1]d, 'u%[1]d'); INSERT INTO staff VALUES (%[1]d, 'same', 'b%[1]d')", id))
+		c.run(shard, fmt.Sprintf("INSERT INTO events VALUES (%[1]d, %[1]d, 'a'); INSERT INTO people VALUES (%[1]d, 'u%[1]d'); "+
+			"INSERT INTO staff VALUES (%[1]d, 'same', 'b%[1]d')", id))
 	}
 	other := int64(20) // a user on another shard than user 7
 	for snap.Owner(topology.HashInt(other)) == snap.Owner(topology.HashInt(7)) {
@@ -74,7 +75,8 @@ staff_badge_key: 20 rows, 20 added, 0 removed, 0 problems`
 		t.Errorf("Build =\n%s\nwant\n%s", got, built)
 	}
 	for _, name := range []string{"s1", "s2"} {
-		c.run(name, fmt.Sprintf(`SET session_replication_role = replica; DELETE FROM events WHERE user_id IN (%d, 15); DELETE FROM shardproxy_index.events_1_day_code_key WHERE shardproxy_key = %[1]d;
+		c.run(name, fmt.Sprintf(`SET session_replication_role = replica; DELETE FROM events WHERE user_id IN (%d, 15); `+
+			`DELETE FROM shardproxy_index.events_1_day_code_key WHERE shardproxy_key = %[1]d;
 			DELETE FROM shardproxy_index.people_email_key WHERE shardproxy_key = 3`, other))
 	}
 	if got, want := summary(c.Build(t.Context(), Every)), "events_1_day_code_key: 10 rows, 1 added, 0 removed, 0 problems"; got != want {
@@ -92,11 +94,13 @@ staff_badge_key: 20 rows, 0 added, 0 removed, 0 problems`
 // TestPartsSpan: the partition key aside, a constraint needs an index of its own where that of an ordinary table does.
 func TestPartsSpan(t *testing.T) {
 	s := newShard(t, `CREATE TABLE rooms (id uuid PRIMARY KEY);
-		CREATE TABLE numbered (id bigint GENERATED ALWAYS AS IDENTITY, user_id int, day int, code int, PRIMARY KEY (id, day), UNIQUE (day, code)) PARTITION BY RANGE (day);
+		CREATE TABLE numbered (id bigint GENERATED ALWAYS AS IDENTITY, user_id int, day int, code int, `+
+		`PRIMARY KEY (id, day), UNIQUE (day, code)) PARTITION BY RANGE (day);
 		CREATE TABLE numbered_1 PARTITION OF numbered FOR VALUES FROM (0) TO (10);
 		CREATE TABLE numbered_2 PARTITION OF numbered FOR VALUES FROM (10) TO (20) PARTITION BY RANGE (day);
 		CREATE TABLE numbered_2_0 PARTITION OF numbered_2 DEFAULT;
-		CREATE TABLE random (id uuid DEFAULT gen_random_uuid(), room uuid, user_id int, day int, PRIMARY KEY (id, day), UNIQUE (room, day)) PARTITION BY RANGE (day);
+		CREATE TABLE random (id uuid DEFAULT gen_random_uuid(), room uuid, user_id int, day int, `+
+		`PRIMARY KEY (id, day), UNIQUE (room, day)) PARTITION BY RANGE (day);
 		CREATE TABLE random_1 PARTITION OF random FOR VALUES FROM (0) TO (10);
 		CREATE TABLE meetings (room uuid REFERENCES rooms, user_id int, PRIMARY KEY (room)) PARTITION BY HASH (room);
 		CREATE TABLE meetings_0 PARTITION OF meetings FOR VALUES WITH (MODULUS 1, REMAINDER 0);
@@ -127,13 +131,15 @@ func TestBuildOutdatedParts(t *testing.T) {
 	snap := c.Map()
 	for _, name := range []string{"s1", "s2"} {
 		c.run(name, `DO $$ DECLARE t record; BEGIN
-			FOR t IN SELECT tgname FROM pg_trigger WHERE tgrelid = 'events_1'::regclass AND tgname ~ '^shardproxy_.*_(insert|delete)$' LOOP EXECUTE 'DROP TRIGGER ' || t.tgname || ' ON events_1'; END LOOP;
+			FOR t IN SELECT tgname FROM pg_trigger WHERE tgrelid = 'events_1'::regclass AND tgname ~ '^shardproxy_.*_(insert|`+
+			`delete)$' LOOP EXECUTE 'DROP TRIGGER ' || t.tgname || ' ON events_1'; END LOOP;
 		END $$`)
 	}
 	for id := range int64(4) {
 		c.run(snap.Shards[snap.Owner(topology.HashInt(id))].Name, fmt.Sprintf("INSERT INTO events VALUES (%d, 1, 'c%[1]d')", id))
 	}
-	c.run("s1", "SET session_replication_role = replica; INSERT INTO shardproxy_index.events_1_day_code_key VALUES (1, 2, 3, 'no row'); RESET session_replication_role")
+	c.run("s1",
+		"SET session_replication_role = replica; INSERT INTO shardproxy_index.events_1_day_code_key VALUES (1, 2, 3, 'no row'); RESET session_replication_role")
 	if r := c.only(c.Build(t.Context(), Every)); !r.Built || r.Rows != 4 || r.Added != 4 {
 		t.Errorf("Build over triggers of an earlier version = %+v, want 4 rows and as many entries", r)
 	}

@@ -218,7 +218,8 @@ func TestCatalogCommitRefuses(t *testing.T) {
 	}
 	differs := topologytest.SmallContent()
 	differs.Shards[0].Nodes[0].Port = 2
-	if _, err := c.Commit(t.Context(), topologytest.New(t, differs), topology.SplitRange{At: 1}, dba); err == nil || !strings.Contains(err.Error(), "disagree on epoch 1") {
+	if _, err := c.Commit(t.Context(), topologytest.New(t, differs), topology.SplitRange{At: 1}, dba); err == nil ||
+		!strings.Contains(err.Error(), "disagree on epoch 1") {
 		t.Errorf("another map of the same epoch: %v", err)
 	}
 	topologytest.SameContent(t, s, loadCatalog(t, c))
@@ -316,7 +317,11 @@ func TestMovingIsKept(t *testing.T) {
 	c, _, s := filledCatalog(t, topologytest.RichContent())
 	for _, change := range []topology.Change{
 		topology.SetMoving{Moving: topology.Moving{ID: 5, Source: "s10", Target: "s1", Ranges: []topology.KeyRange{{Start: 1 << 62, End: 1 << 63}}}},
-		topology.Batch{topology.MoveRange{Start: 1 << 62, End: 1 << 63, Shard: "s1"}, topology.SetMoving{Moving: topology.Moving{ID: 5, Source: "s10", Target: "s1", Ranges: []topology.KeyRange{{Start: 1 << 62, End: 1 << 63}}, Hold: 90}}},
+		topology.Batch{
+			topology.MoveRange{Start: 1 << 62, End: 1 << 63, Shard: "s1"}, topology.SetMoving{
+				Moving: topology.Moving{ID: 5, Source: "s10", Target: "s1", Ranges: []topology.KeyRange{{Start: 1 << 62, End: 1 << 63}}, Hold: 90},
+			},
+		},
 		topology.EndMoving{ID: 3},
 		topology.EndMoving{ID: 5},
 		topology.EndMoving{ID: 1 << 40},

@@ -12,14 +12,16 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// TestCatalogKeepsAConnection checks that calls share a connection while Watch runs, and that they still work after the server has ended it, or after the catalog was restored.
+// TestCatalogKeepsAConnection checks that calls share a connection while Watch runs, and that they still work after the
+// server has ended it, or after the catalog was restored.
 func TestCatalogKeepsAConnection(t *testing.T) {
 	c, conn, s := filledCatalog(t, topologytest.SmallContent())
 	news := watchInto(t, c)
 	await(t, news, "the first epoch", func(h heard) bool { return h.err == nil && h.epoch == 1 })
 	open := func() []uint32 {
 		t.Helper()
-		const others = "SELECT pid::int8 FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid() ORDER BY pid"
+		const others = "SELECT pid::int8 FROM pg_stat_activity WHERE datname = current_database() " +
+			"AND backend_type = 'client backend' AND pid <> pg_backend_pid() ORDER BY pid"
 		rows, err := conn.Query(t.Context(), others)
 		if err != nil {
 			t.Fatal(err)
@@ -49,7 +51,8 @@ func TestCatalogKeepsAConnection(t *testing.T) {
 		t.Errorf("connections %v became %v", before, after)
 	}
 
-	if _, err := conn.Exec(t.Context(), "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"); err != nil {
+	if _, err := conn.Exec(t.Context(),
+		"SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"); err != nil {
 		t.Fatal(err)
 	}
 	loadCatalog(t, c)

@@ -39,7 +39,9 @@ func endLease(t *testing.T, conn *pgx.Conn) {
 }
 
 func record(source, target string, ranges ...topology.KeyRange) topology.MoveRecord {
-	return topology.MoveRecord{Kind: "move", Source: source, Target: target, Phase: "planned", Ranges: ranges, Actor: "dba", State: json.RawMessage(`{"task": "preflight"}`)}
+	return topology.MoveRecord{
+		Kind: "move", Source: source, Target: target, Phase: "planned", Ranges: ranges, Actor: "dba", State: json.RawMessage(`{"task": "preflight"}`),
+	}
 }
 
 func loadMoves(t *testing.T, c *Catalog, all bool) []topology.MoveRecord {
@@ -130,7 +132,10 @@ func TestCatalogLeaseOfOne(t *testing.T) {
 
 func TestCatalogMoves(t *testing.T) {
 	c, conn, _ := filledCatalog(t, topologytest.SmallContent())
-	moves := []topology.MoveRecord{record("a", "b", topology.KeyRange{Start: 0, End: 1}, topology.KeyRange{Start: 1 << 63, End: 0}), record("b", "c", topology.KeyRange{Start: 1, End: 1 << 40})}
+	moves := []topology.MoveRecord{
+		record("a", "b", topology.KeyRange{Start: 0, End: 1}, topology.KeyRange{Start: 1 << 63, End: 0}),
+		record("b", "c", topology.KeyRange{Start: 1, End: 1 << 40}),
+	}
 	if err := c.AddMoves(t.Context(), moves); err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,8 @@ func watchInto(t *testing.T, c *Catalog) <-chan heard {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- c.Watch(ctx, func(e topology.Epoch, err error) { news <- heard{epoch: e, err: err} }, func(from string) { news <- heard{schema: true, from: from} })
+		done <- c.Watch(ctx, func(e topology.Epoch, err error) { news <- heard{epoch: e, err: err} },
+			func(from string) { news <- heard{schema: true, from: from} })
 	}()
 	t.Cleanup(func() {
 		cancel()
@@ -72,7 +73,8 @@ func TestCatalogWatch(t *testing.T) {
 	}
 	await(t, news, "a change of tables", func(h heard) bool { return h.schema && h.from == "me" })
 
-	const kill = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND query LIKE '%shardproxy.meta%' AND pid <> pg_backend_pid()"
+	const kill = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() " +
+		"AND query LIKE '%shardproxy.meta%' AND pid <> pg_backend_pid()"
 	if _, err := conn.Exec(t.Context(), kill); err != nil {
 		t.Fatal(err)
 	}

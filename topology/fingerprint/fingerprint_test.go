@@ -204,7 +204,8 @@ func TestFingerprintOfFencedShard(t *testing.T) {
 func TestFingerprintOfOneSchemaMadeInManyWays(t *testing.T) {
 	inline := mustRead(t, pgtest.Database(t, `
 		CREATE TABLE users (id bigint PRIMARY KEY, email text NOT NULL UNIQUE, age int DEFAULT 1 + 1 CHECK (age > 0));
-		CREATE TABLE posts (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, user_id bigint NOT NULL REFERENCES users, at timestamptz DEFAULT '2020-01-01 00:00+00');
+		CREATE TABLE posts (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, user_id bigint NOT NULL REFERENCES users, `+
+		`at timestamptz DEFAULT '2020-01-01 00:00+00');
 		CREATE INDEX ON posts (user_id);
 		CREATE VIEW young AS SELECT id FROM users WHERE age < 30;
 		GRANT SELECT, INSERT ON users TO pg_monitor;
@@ -215,7 +216,8 @@ func TestFingerprintOfOneSchemaMadeInManyWays(t *testing.T) {
 		CREATE TABLE old_users (id bigint, first text, email varchar(9), age int);
 		ALTER TABLE old_users DROP COLUMN first;
 		ALTER TABLE old_users RENAME TO users;
-		ALTER TABLE users ADD CHECK (age > 0), ALTER age SET DEFAULT 1+1, ALTER email TYPE text, ADD UNIQUE (email), ALTER email SET NOT NULL, ADD PRIMARY KEY (id);
+		ALTER TABLE users ADD CHECK (age > 0), ALTER age SET DEFAULT 1+1, ALTER email TYPE text, ADD UNIQUE (email), ALTER email `+
+		`SET NOT NULL, ADD PRIMARY KEY (id);
 		CREATE INDEX posts_user_id_idx ON posts USING btree (user_id ASC NULLS LAST);
 		ALTER TABLE posts ADD at timestamptz DEFAULT '01.01.2020 09:00+09', DROP COLUMN gone, ALTER id SET NOT NULL;
 		ALTER TABLE posts ALTER id ADD GENERATED ALWAYS AS IDENTITY, ADD PRIMARY KEY (id), ALTER user_id SET NOT NULL;

@@ -69,10 +69,22 @@ func TestGossipKeyRotation(t *testing.T) {
 			do   func() ([]PeerKeys, error)
 			want []KeyFingerprint
 		}{
-			{"add", func() ([]PeerKeys, error) { return b.AddKey(ctx, fresh) }, []KeyFingerprint{FingerprintKey(old), FingerprintKey(older), FingerprintKey(fresh)}},
-			{"add again", func() ([]PeerKeys, error) { return b.AddKey(ctx, fresh) }, []KeyFingerprint{FingerprintKey(old), FingerprintKey(older), FingerprintKey(fresh)}},
-			{"use", func() ([]PeerKeys, error) { return b.UseKey(ctx, FingerprintKey(fresh)) }, []KeyFingerprint{FingerprintKey(fresh), FingerprintKey(old), FingerprintKey(older)}},
-			{"remove", func() ([]PeerKeys, error) { return b.RemoveKey(ctx, FingerprintKey(old)) }, []KeyFingerprint{FingerprintKey(fresh), FingerprintKey(older)}},
+			{
+				"add", func() ([]PeerKeys, error) { return b.AddKey(ctx, fresh) },
+				[]KeyFingerprint{FingerprintKey(old), FingerprintKey(older), FingerprintKey(fresh)},
+			},
+			{
+				"add again", func() ([]PeerKeys, error) { return b.AddKey(ctx, fresh) },
+				[]KeyFingerprint{FingerprintKey(old), FingerprintKey(older), FingerprintKey(fresh)},
+			},
+			{
+				"use", func() ([]PeerKeys, error) { return b.UseKey(ctx, FingerprintKey(fresh)) },
+				[]KeyFingerprint{FingerprintKey(fresh), FingerprintKey(old), FingerprintKey(older)},
+			},
+			{
+				"remove", func() ([]PeerKeys, error) { return b.RemoveKey(ctx, FingerprintKey(old)) },
+				[]KeyFingerprint{FingerprintKey(fresh), FingerprintKey(older)},
+			},
 		} {
 			rings, err := step.do()
 			if err != nil || len(rings) != 3 || errorsOf(rings) != nil {

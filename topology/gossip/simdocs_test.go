@@ -49,16 +49,19 @@ func kb(n float64) string {
 
 func simTables(all []*simResult) string {
 	var b strings.Builder
-	b.WriteString("| peers | packets lost | a change is with all: median, worst | confirmed to its origin: median, worst | bytes a peer sends for it | when idle | a peer that missed 3 changes | after a partition |\n")
+	b.WriteString("| peers | packets lost | a change is with all: median, worst | confirmed to its origin: median, worst |" +
+		" bytes a peer sends for it | when idle | a peer that missed 3 changes | after a partition |\n")
 	b.WriteString("|---|---|---|---|---|---|---|---|\n")
 	for _, r := range all {
 		fmt.Fprintf(&b, "| %d | %.0f %% | %s, %s | %s, %s | %s | %s/s | %s | %s |\n", r.peers, 100*r.loss, ms(r.change.median), ms(r.change.worst),
 			ms(r.confirmed.median), ms(r.confirmed.worst), kb(r.bytes), kb(r.idle), ms(r.missed), ms(r.healed))
 	}
-	b.WriteString("\n| peers | packets lost | ranges | map | all have the whole map after | a peer sends | the busiest sends |\n|---|---|---|---|---|---|---|\n")
+	b.WriteString("\n| peers | packets lost | ranges | map | all have the whole map after | a peer sends | the busiest sends |\n" +
+		"|---|---|---|---|---|---|---|\n")
 	for _, r := range all {
 		for _, m := range r.maps {
-			fmt.Fprintf(&b, "| %d | %.0f %% | %d | %s | %s | %s | %s |\n", r.peers, 100*r.loss, m.ranges, kb(float64(m.size)), ms(m.took), kb(m.sent), kb(m.most))
+			fmt.Fprintf(&b, "| %d | %.0f %% | %d | %s | %s | %s | %s |\n",
+				r.peers, 100*r.loss, m.ranges, kb(float64(m.size)), ms(m.took), kb(m.sent), kb(m.most))
 		}
 	}
 	return b.String()

@@ -291,7 +291,8 @@ func TestWithPlacementComment(t *testing.T) {
 		CREATE FUNCTION shardproxy.refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'; COMMIT`)
 	comment := topology.ChosenComment("boss")
 	noted := c.committed(nil).WithPlacementComment(topology.TableName{Schema: "public", Name: "a"}, comment)
-	c.must("CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON a EXECUTE FUNCTION shardproxy.refuse(); COMMENT ON TRIGGER shardproxy_epoch ON a IS " + topology.Literal(comment))
+	c.must("CREATE TRIGGER shardproxy_epoch BEFORE INSERT ON a EXECUTE FUNCTION shardproxy.refuse(); " +
+		"COMMENT ON TRIGGER shardproxy_epoch ON a IS " + topology.Literal(comment))
 	c.same(c.committed(nil), noted, "WithPlacementComment")
 }
 

@@ -100,8 +100,8 @@ func TestStandingAtPageEnds(t *testing.T) {
 	caughtUp("the end of a file")
 }
 
-// TestStandingOfAurora asks servers that have neither positions in their log nor a receiver. AskStanding must still find out their roles. The replica must not count as
-// having everything.
+// TestStandingOfAurora asks servers that have neither positions in their log nor a receiver. AskStanding must still
+// find out their roles. The replica must not count as having everything.
 func TestStandingOfAurora(t *testing.T) {
 	primary := pgtest.Start(t)
 	replica := primary.Replica(t)

@@ -41,7 +41,10 @@ func twoShards(t *testing.T) *topology.Snapshot {
 	t.Helper()
 	s, err := topology.New(topology.Content{
 		Cluster: "kept", Epoch: 1, Ranges: topology.EqualRanges(2), Rules: topology.DefaultKeyRules(),
-		Shards: []topology.Shard{{Name: "a", Nodes: []topology.Node{{Host: "h1", Port: 1, Database: "d"}}}, {Name: "b", Nodes: []topology.Node{{Host: "h2", Port: 1, Database: "d"}}}},
+		Shards: []topology.Shard{
+			{Name: "a", Nodes: []topology.Node{{Host: "h1", Port: 1, Database: "d"}}},
+			{Name: "b", Nodes: []topology.Node{{Host: "h2", Port: 1, Database: "d"}}},
+		},
 	})
 	if err != nil {
 		t.Fatal(err)

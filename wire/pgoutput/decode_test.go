@@ -23,7 +23,9 @@ var messages = map[string]struct {
 	"commit": {message("C\x00").u64(0x123).u64(0x456).u64(7), Commit{0x456}},
 	"relation": {
 		append(message("R").u32(5).text("").text("pg"), 'd').u16(1).add(1).text("a b").u32(23).u32(-1),
-		Relation{Relation: 5, Schema: "pg_catalog", Name: "pg", Identity: 'd', Columns: []Column{{Name: "a b", TypeOID: 23, Modifier: 1<<32 - 1, Identity: true}}},
+		Relation{
+			Relation: 5, Schema: "pg_catalog", Name: "pg", Identity: 'd', Columns: []Column{{Name: "a b", TypeOID: 23, Modifier: 1<<32 - 1, Identity: true}},
+		},
 	},
 	"insert": {message("I").u32(5).add('N').u16(2).str("x").add('n'), Row{Kind: 'I', Relation: 5, New: []Datum{{Value: []byte("x")}, {}}}},
 	"update": {

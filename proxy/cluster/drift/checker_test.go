@@ -96,7 +96,8 @@ func TestSchedule(t *testing.T) {
 
 // TestFindingCounts holds when a finding counts.
 func TestFindingCounts(t *testing.T) {
-	a, b, c := fingerprint.Difference{Kind: "table", Name: "a"}, fingerprint.Difference{Kind: "table", Name: "b"}, fingerprint.Difference{Kind: "table", Name: "c"}
+	a, b, c := fingerprint.Difference{Kind: "table", Name: "a"}, fingerprint.Difference{Kind: "table", Name: "b"},
+		fingerprint.Difference{Kind: "table", Name: "c"}
 	d := NewChecker(Config{})
 	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	for i, step := range []struct {
@@ -200,7 +201,8 @@ func TestDifferences(t *testing.T) {
 	if got := c.lap(ctx); got != "" {
 		t.Errorf("equal again: %s", got)
 	}
-	if n := strings.Count(log.String(), "WARN"); n != 4 || strings.Contains(log.String(), "secret") || !strings.Contains(log.String(), `first="column v of public.t"`) {
+	if n := strings.Count(log.String(), "WARN"); n != 4 || strings.Contains(log.String(), "secret") ||
+		!strings.Contains(log.String(), `first="column v of public.t"`) {
 		t.Errorf("%d warnings\n%s", n, log.String())
 	}
 	if n := strings.Count(log.String(), "as it should be again"); n != 2 {
