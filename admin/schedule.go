@@ -122,8 +122,7 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 	}
 	p.snap = planner.Snapshot
 	if p.Schedule, err = r.plan(planner); err != nil {
-		var known *wire.Error
-		if errors.As(err, &known) {
+		if known, ok := errors.AsType[*wire.Error](err); ok {
 			return p, known
 		}
 		return p, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("SHOW RANGES and SHOW SHARDS tell what there is.")
@@ -136,14 +135,13 @@ func (s *session) planFor(ctx context.Context, r request) (p planned, refused *w
 		if err != nil {
 			return p, journalError(err)
 		}
-		p.goOnWith(open, r.drains)
+		p.includeOpenMoves(open, r.drains)
 	}
 	return p, nil
 }
 
-// goOnWith lets a drain be repeated: the open moves that bring ranges away from the shard count as a part of it, and their
-// ranges get no second move.
-func (p *planned) goOnWith(open []topology.MoveRecord, shard string) {
+// includeOpenMoves makes a drain repeatable. Open moves away from the shard count as a part of the drain, and their ranges get no second move.
+func (p *planned) includeOpenMoves(open []topology.MoveRecord, shard string) {
 	var leaving []topology.KeyRange
 	for _, r := range open {
 		if m, err := rebalance.FromRecord(r); err == nil && m.Source == shard && !m.Reverse && m.State != rebalance.Aborting {

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -8,7 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 
@@ -40,7 +41,7 @@ type CancelKey struct {
 	Secret string // 4 bytes in protocol 3.0, 4 to 256 in 3.2
 }
 
-// Startup is what a client has said of itself before authentication.
+// Startup has the protocol version, parameters and TLS state of a client that is not authenticated yet.
 type Startup struct {
 	Major, Minor int               // as agreed: 3.0 to 3.2
 	Params       map[string]string // user and database are always set; without _pq_. options
@@ -69,7 +70,7 @@ type AcceptConfig struct {
 	MaxStartupBytes   int           // 0: 10,000
 }
 
-// Accepted is a client that has either named its session or asked to cancel another one.
+// Accepted is a client that has sent either a StartupMessage or a CancelRequest.
 type Accepted struct {
 	Conn    net.Conn   // the connection to go on with: the one given to Accept, or TLS over it
 	Startup *Startup   // nil for a cancel request
@@ -83,18 +84,12 @@ type Accepted struct {
 // connection without sending anything, as port probes do, gives io.EOF. Accept never closes conn, and leaves no
 // deadline set on success.
 func Accept(ctx context.Context, conn net.Conn, cfg *AcceptConfig) (*Accepted, error) {
-	timeout := cfg.Timeout
-	if timeout == 0 {
-		timeout = defaultAcceptTimeout
-	}
+	timeout := cmp.Or(cfg.Timeout, defaultAcceptTimeout)
 	g, err := guardConn(ctx, conn, timeout)
 	if err != nil {
 		return nil, err
 	}
-	a := acceptor{cfg: cfg, conn: conn, startupMax: cfg.MaxStartupBytes}
-	if a.startupMax == 0 {
-		a.startupMax = defaultStartupMax
-	}
+	a := acceptor{cfg: cfg, conn: conn, startupMax: cmp.Or(cfg.MaxStartupBytes, defaultStartupMax)}
 	accepted, err := a.run()
 	if refusal, ok := errors.AsType[*Error](err); ok {
 		// The refusal is the error to return, even if it could not be delivered.
@@ -277,13 +272,11 @@ func (st *Startup) parse(body []byte) error {
 		}
 		rest = after
 	}
-	sort.Strings(st.Unrecognized)
+	slices.Sort(st.Unrecognized)
 	if st.Params["user"] == "" {
 		return Fatalf(CodeInvalidAuthorization, "no PostgreSQL user name specified in startup packet")
 	}
-	if st.Params["database"] == "" {
-		st.Params["database"] = st.Params["user"]
-	}
+	st.Params["database"] = cmp.Or(st.Params["database"], st.Params["user"])
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package pgtest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -48,7 +49,7 @@ func Major(t testing.TB) int {
 	return bin.Major
 }
 
-// NeedPgDump skips a test if each pg_dump that is installed is older than the server, which it then refuses.
+// NeedPgDump skips a test if every installed pg_dump is older than the server, because pg_dump refuses a newer server.
 func NeedPgDump(t testing.TB) {
 	t.Helper()
 	if _, err := postgres.ClientPrograms(Major(t)); err != nil {
@@ -113,9 +114,7 @@ func open(base string, o Options, cfg postgres.Config) (*postgres.Server, error)
 	cfg.Binaries, cfg.Dir, cfg.Port = bin, o.Dir, o.Port
 	cfg.Settings, cfg.HBA, cfg.Ephemeral = o.Settings, o.HBA, true
 	cfg.Log = filepath.Join(base, "server.log")
-	if cfg.Dir == "" {
-		cfg.Dir = filepath.Join(base, "data")
-	}
+	cfg.Dir = cmp.Or(cfg.Dir, filepath.Join(base, "data"))
 	return postgres.New(cfg)
 }
 

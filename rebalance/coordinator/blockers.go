@@ -35,8 +35,8 @@ func (w *worker) lookForBlockers(ctx context.Context) error {
 	return nil
 }
 
-// blockers names such transactions of one shard. PostgreSQL shows the start of another role's transaction only to members of pg_read_all_stats. Where
-// blockers does not see the start, it looks again after half a second, and names the transactions that still run.
+// blockers names the long transactions on one shard that would block a change of its fence. PostgreSQL shows the start of another role's transaction
+// only to members of pg_read_all_stats. If a start is hidden, blockers asks again after half a second, and names the transactions that still run.
 func (s *side) blockers(ctx context.Context) (names []string, err error) {
 	before := make(map[string]bool)
 	for first := true; ; first = false {
@@ -61,10 +61,10 @@ func (s *side) blockers(ctx context.Context) (names []string, err error) {
 	}
 }
 
-// forgoDropped ends the stream for good if a table of the move was dropped. Then the copy begins anew.
-func (w *worker) forgoDropped(ctx context.Context, m *rebalance.Move) error {
+// restartIfTableDropped ends the stream for good if a table of the move was dropped. Then the copy begins anew.
+func (w *worker) restartIfTableDropped(ctx context.Context, m *rebalance.Move) error {
 	for at := range w.sides {
-		left, err := w.stillThere(ctx, rebalance.Side(at))
+		left, err := w.moverOfExistingTables(ctx, rebalance.Side(at))
 		if err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ SELECT DISTINCT n.nspname, c.relname FROM pg_catalog.pg_trigger t JOIN pg_catalo
 JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE t.tgname IN ('shardproxy_owner_insert', 'shardproxy_owner_parts_insert') AND NOT c.relispartition`
 
-// longTransaction is the age from which on a transaction is named. blockersSQL has the same number.
+// longTransaction is the age at which a transaction counts as a blocker. blockersSQL has the same number.
 const longTransaction = 500 * time.Millisecond
 
 // blockersSQL lists the transactions that hold a lock on a fenced table for which a change of the fence would have to wait.
@@ -131,8 +131,9 @@ WHERE l.locktype = 'relation' AND l.granted AND l.mode IN ('RowExclusiveLock', '
 AND a.application_name LIKE 'shardproxy_move_%' AND a.xact_start < pg_catalog.clock_timestamp() - interval '100 ms'
 AND EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = l.relation AND t.tgname = 'shardproxy_epoch')`
 
-// moversRest waits until the copies and deletions of other moves have finished the pieces that they work on. They begin the next piece only after this cutover.
-func (w *worker) moversRest(ctx context.Context) error {
+// awaitOtherMovers waits until the copies and deletions of other moves have finished the pieces that they work on. They
+// begin the next piece only after this cutover.
+func (w *worker) awaitOtherMovers(ctx context.Context) error {
 	for deadline := time.Now().Add(rebalance.HoldBudget); ; {
 		var busy string
 		for _, s := range w.sides {

@@ -18,7 +18,7 @@ import (
 // A cutover tells the proxies about its hold by a change of the map. The epoch of that map is one before the epoch in which the ranges get their new
 // owner. So the hold reaches every proxy and is confirmed like any other change, and a coordinator that takes over after a crash knows of it.
 
-// cutoverEffect is effect for the effects of a cutover.
+// cutoverEffect is the part of runner.effect that handles the effects of a cutover.
 func (r *runner) cutoverEffect(e rebalance.Effect) (seq uint64, f func(ctx context.Context) (rebalance.Done, error)) {
 	m := r.m
 	switch e := e.(type) {
@@ -77,7 +77,7 @@ func (w *worker) grant(ctx context.Context, m *rebalance.Move) (rebalance.Done, 
 		return rebalance.Done{}, err
 	}
 	epoch := w.c.cfg.Keeper.Snapshot().Epoch + 2
-	err := w.moversRest(ctx)
+	err := w.awaitOtherMovers(ctx)
 	if err == nil {
 		err = w.warm(ctx, owner, epoch)
 	}
@@ -108,7 +108,7 @@ func (w *worker) warm(ctx context.Context, owner rebalance.Side, epoch topology.
 func (w *worker) coolDown() {
 	w.closeViews()
 	for at := range w.fences {
-		w.forgoFence(rebalance.Side(at))
+		w.discardPreparedFence(rebalance.Side(at))
 	}
 }
 
@@ -122,7 +122,7 @@ func mayOwn(snap *topology.Snapshot, m *rebalance.Move, to rebalance.Side) error
 	return nil
 }
 
-// inMap returns what the map says of the move, nil if the move is not in the map.
+// inMap returns the move's entry in the current map, or nil.
 func (w *worker) inMap() *topology.Moving {
 	list := w.c.cfg.Keeper.Snapshot().Moving()
 	for i := range list {
@@ -133,7 +133,7 @@ func (w *worker) inMap() *topology.Moving {
 	return nil
 }
 
-// moving returns what the map has to say of the move. hold is the epoch of the hold, 0 for none.
+// moving builds the move's entry for the map. hold is the epoch of the hold, 0 for none.
 func (w *worker) moving(hold topology.Epoch) topology.Moving {
 	return topology.Moving{ID: int64(w.of.ID), Source: w.of.Source, Target: w.of.Target, Ranges: rebalance.KeyRanges(w.of.Ranges), Hold: hold}
 }
@@ -147,8 +147,8 @@ func (w *worker) apply(ctx context.Context, m *rebalance.Move, change topology.C
 	return w.c.cfg.Keeper.ApplyForMove(ctx, change, w.lease, int64(m.ID), m.Rev, w.actor())
 }
 
-// tell is apply, repeated if another change of the map comes first.
-func (w *worker) tell(ctx context.Context, m *rebalance.Move, change topology.Change) error {
+// applyWithRetry is apply, repeated if another change of the map comes first.
+func (w *worker) applyWithRetry(ctx context.Context, m *rebalance.Move, change topology.Change) error {
 	for {
 		_, err := w.apply(ctx, m, change)
 		if !errors.As(err, new(catalog.ErrConflict)) || ctx.Err() != nil {
@@ -176,13 +176,13 @@ func (w *worker) askHold(ctx context.Context, m *rebalance.Move, epoch topology.
 		}
 	}
 	w.base = snap
-	w.known(ctx, rebalance.AckWait)
+	w.awaitMapConfirmed(ctx, rebalance.AckWait)
 	return ctx.Err()
 }
 
-// known waits until all live proxies use the present map, but no longer than most. If a fence is raised before that, nothing goes wrong, but some clients
-// have to repeat a transaction.
-func (w *worker) known(ctx context.Context, most time.Duration) {
+// awaitMapConfirmed waits until all live proxies use the present map, but no longer than most. If a fence is raised
+// before that, nothing goes wrong, but some clients have to repeat a transaction.
+func (w *worker) awaitMapConfirmed(ctx context.Context, most time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	if err := w.c.cfg.Keeper.Confirmed(ctx, w.c.cfg.Keeper.Snapshot().Epoch); err != nil {
@@ -199,8 +199,8 @@ func (w *worker) narrow(ctx context.Context, m *rebalance.Move, e rebalance.Narr
 	return w.sameTables(ctx)
 }
 
-// widen adds the ranges to those that a side owns. For the new owner it returns the WAL position from before that: only the mover has written there until then,
-// so the stream back begins at that position. It also leaves a marker there: streams of changes must first have what the old owner had.
+// widen adds the ranges to those that a side owns. For the new owner it returns the WAL position before the change. Only the mover has written the ranges there
+// until then, so reverse replication begins at that position. widen also writes a marker, which makes change streams deliver the old owner's changes first.
 func (w *worker) widen(ctx context.Context, m *rebalance.Move, e rebalance.Widen) (rebalance.Done, error) {
 	var done rebalance.Done
 	if e.Side == m.To() && m.State == rebalance.Opened {
@@ -241,11 +241,11 @@ func (w *worker) flip(ctx context.Context, m *rebalance.Move, e rebalance.Flip) 
 
 func (w *worker) burn(ctx context.Context, m *rebalance.Move, epoch topology.Epoch) (rebalance.Done, error) {
 	for w.c.cfg.Keeper.Snapshot().Epoch < epoch {
-		if err := w.tell(ctx, m, topology.BurnEpoch{}); err != nil {
+		if err := w.applyWithRetry(ctx, m, topology.BurnEpoch{}); err != nil {
 			return rebalance.Done{}, err
 		}
 	}
-	w.known(ctx, rebalance.AckWait)
+	w.awaitMapConfirmed(ctx, rebalance.AckWait)
 	return rebalance.Done{Epoch: w.c.cfg.Keeper.Snapshot().Epoch}, nil
 }
 
@@ -255,10 +255,10 @@ func (w *worker) release(ctx context.Context, m *rebalance.Move) (done rebalance
 		w.coolDown()
 	}
 	if listed := w.inMap(); listed != nil && listed.Hold != 0 {
-		err = w.tell(ctx, m, topology.SetMoving{Moving: w.moving(0)})
+		err = w.applyWithRetry(ctx, m, topology.SetMoving{Moving: w.moving(0)})
 	}
 	if err == nil && !w.heldAt.IsZero() {
-		w.known(ctx, rebalance.AckWait)
+		w.awaitMapConfirmed(ctx, rebalance.AckWait)
 		done.Pause = time.Since(w.heldAt)
 		w.heldAt = time.Time{}
 	}

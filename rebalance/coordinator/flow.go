@@ -82,7 +82,7 @@ func (r *runner) stream(ctx context.Context, e rebalance.Stream) {
 	f, move := r.flow, r.m
 	r.do(ctx, e.Seq, func(ctx context.Context) (rebalance.Done, error) {
 		for at := range rebalance.Side(2) {
-			if err := r.worker.look(ctx, &move, at); err != nil {
+			if err := r.worker.checkPrimary(ctx, &move, at); err != nil {
 				return rebalance.Done{}, err
 			}
 		}
@@ -124,7 +124,7 @@ func (r *runner) startFlow(ctx context.Context, e rebalance.Stream, m *mover.Mov
 		if flowing.Err() != nil {
 			return
 		}
-		if e.Back && !mover.Permanent(err) { // the move asks for it again at once
+		if e.Back && !mover.Permanent(err) { // the move restarts a lost reverse stream at once, so pause here
 			if sleep.For(flowing, streamPause-time.Since(began)) != nil {
 				return
 			}
