@@ -13,18 +13,26 @@ import (
 
 // conversion reads the functions in the CHECKs of a type, if it is a domain. to may be nil.
 func (a *reader) conversion(to *pg.TypeName, sc *scope) {
+	for _, r := range a.domainReaders(to) {
+		before := len(a.sharded)
+		a.body(r, nil, sc, false)
+		a.t.Routing.converts = a.t.Routing.converts || len(a.sharded) > before
+	}
+}
+
+// domainReaders returns the functions in the CHECKs of a domain that read tables.
+func (a *catalog) domainReaders(to *pg.TypeName) (list []*routine) {
 	for _, name := range a.schema.Implicit {
 		for _, one := range a.schema.Functions[name].Routines {
 			if !slices.Contains(one.Domains, sqltree.Last(sqltree.Names(to.GetNames()))) {
 				continue
 			}
 			if r := readRoutine(one.Definition); a.readsTables(r, map[string]bool{}) {
-				before := len(a.sharded)
-				a.body(r, nil, sc, false)
-				a.t.Routing.converts = a.t.Routing.converts || len(a.sharded) > before
+				list = append(list, r)
 			}
 		}
 	}
+	return list
 }
 
 // checkCast refuses a cast whose function needs certain shards: the proxy does not know the types of expressions, so it cannot tell

@@ -31,7 +31,7 @@ var kindOfScope = [...]Kind{ddl.Atomic: All, ddl.Bare: AllBare, ddl.Server: Any}
 func (a *definer) definition(n *pg.Node) {
 	t := a.t
 	t.Kind, t.Traits.Write, t.Traits.Schema = All, true, true
-	defer a.planner.EventTriggers(n)
+	defer a.planner.EventTriggers(n, func(function string) bool { return a.functionWrites(function, map[string]bool{}) })
 	if a.definesTemporary(n) || a.definesUnshared(n) {
 		return
 	}

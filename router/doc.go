@@ -19,7 +19,7 @@
 //	analyse                    the parts of an analysis, and which may call which
 //	query, from, cte, scope    what names and columns mean; facts: what conditions say of shard keys
 //	expression, functions      what is nested in a query, and what functions do
-//	routine, plpgsql, body     what functions, procedures and DO blocks of users do
+//	routine, plpgsql, body     what functions, procedures and DO blocks of users do; wordsearch: code that has no tree
 //	insert, dml, draw…         writes, and the numbers that they take from sequences
 //	place, anchor, owned       the proof; a text that leaves out rows which count on another shard
 //	try…                       how one shard runs a statement first, and checks that it has all rows

@@ -2,13 +2,13 @@ package router
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/script"
-	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 )
 
@@ -31,12 +31,11 @@ const fieldMark = "\x00"
 
 // plpgsql reads r.body. s is nil for DO.
 func (r *routine) plpgsql(s *pg.CreateFunctionStmt) {
-	if sqltext.Guard(r.body, true, sqltext.MaxTokensCeiling) != nil || strings.Count(strings.ToLower(r.body), "end") > script.BlocksMax {
-		r.unseen = "its body is too complex"
-		return
-	}
 	var err error
-	if r.tree, err = script.Parse(r.body); err != nil {
+	if r.tree, err = script.Parse(r.body); errors.Is(err, script.ErrTooComplex) {
+		r.unseen = err.Error()
+		return
+	} else if err != nil {
 		r.unseen = "its body cannot be read (" + err.Error() + ")"
 		return
 	}
@@ -51,7 +50,7 @@ func (r *routine) plpgsql(s *pg.CreateFunctionStmt) {
 		b.addVariables(label, "new", "old")
 	}
 	r.steps = b.statement(r.tree)
-	if strings.Contains(strings.ToLower(r.text), "use_variable") { // as an option of the body, or as a setting
+	if r.conflicts = cmp.Or(r.tree.Conflicts, r.conflicts); r.conflicts == "use_variable" {
 		b.opaque = cmp.Or(b.opaque, "a name in it may stand for a variable in place of a column")
 	}
 	if b.opaque != "" {
@@ -108,10 +107,14 @@ func (b *stepBuilder) declaration(block *script.Stmt, v *script.Variable) {
 	case v.Default == nil:
 	case !v.RowType && v.Type != script.Record:
 		b.values = append(b.values, step{queries: treesOf(v.Default), into: []string{v.Name}, sets: []string{v.Name}})
-	case !b.trigger || block != b.tree || strings.Contains(strings.ReplaceAll(strings.ToLower(v.Default.SQL), "coalesce(", ""), "("):
+	case !b.trigger || block != b.tree || sqltree.Contains(v.Default.Tree, callsOrReads):
 		b.opaque = "it declares a record with a value" // a trigger may begin with a plain one, such as coalesce(NEW, OLD)
 	}
 	b.addVariables(block.Label, v.Name)
+}
+
+func callsOrReads(n *pg.Node) bool {
+	return n.GetFuncCall() != nil || isSubLink(n) || n.GetRangeVar() != nil
 }
 
 func (b *stepBuilder) list(list []*script.Stmt) (steps []step) {

@@ -62,6 +62,7 @@ func TestUnseenBodies(t *testing.T) {
 		"BEGIN EXECUTE 'SELEKT'; END":                 "a statement in it cannot be read",
 		"BEGIN IF true THEN END; END":                 `syntax error at or near ";"`,
 		"DECLARE r record NOT NULL := g(); BEGIN END": "a record with a value",
+		"DECLARE r record := u FROM u; BEGIN END":     "a record with a value",
 		"#variable_conflict use_variable\nBEGIN END":  "in place of a column",
 		strings.Repeat("BEGIN ", script.BlocksMax+1):  "nested too deeply",
 	} {

@@ -33,10 +33,7 @@ func (r *Residue) Sets() bool { return r.Unnamed || len(r.Settings) > 0 }
 // customNamesMax bounds the names that are taken from one text.
 const customNamesMax = 100
 
-var (
-	customName = regexp.MustCompile(`[A-Za-z_][\w$]*(?:\.[A-Za-z_][\w$]*)+`)
-	customRead = regexp.MustCompile(`(?i:current_setting)\s*\(\s*'(` + customName.String() + `)'`)
-)
+var customName = regexp.MustCompile(`[A-Za-z_][\w$]*(?:\.[A-Za-z_][\w$]*)+`)
 
 // CustomNames returns all in a text that may be the name of a custom setting, such as app.tenant. PostgreSQL lists these settings nowhere, so the
 // session has to ask for each by its name.
@@ -174,27 +171,4 @@ func (f *residueReader) set(c *lexed, i int) {
 	default: // such as TIME ZONE, or the beginning of a text
 		f.Unnamed = true
 	}
-}
-
-// customReads returns the custom settings that functions, views, policies and defaults read.
-func customReads(schema *topology.Schema) (names []string) {
-	read := func(text string) {
-		if !strings.Contains(text, "current_setting") && !strings.Contains(text, "CURRENT_SETTING") {
-			return
-		}
-		for _, m := range customRead.FindAllStringSubmatch(text, customNamesMax) {
-			names = append(names, settingName(m[1]))
-		}
-	}
-	for _, fn := range schema.Functions {
-		for _, one := range fn.Routines {
-			read(one.Definition)
-		}
-	}
-	for _, table := range schema.Tables {
-		for _, text := range slices.Concat(table.Conditions, table.OfSession, []string{table.Definition}) {
-			read(text)
-		}
-	}
-	return names
 }

@@ -35,6 +35,7 @@ type routine struct {
 	procedure    bool // or DO
 	body         string
 	tree         *script.Stmt // of a body in PL/pgSQL that can be parsed
+	conflicts    string       // as script.Routine.Conflicts, also from a SET clause
 	numbers      []int        // of each of params: the n of its name $n
 	declared     map[string]declaration
 	declaresLate bool // a declaration may be computed after a step: that of a cursor, or in an inner block
@@ -101,9 +102,12 @@ func readTrigger(definition, event string) *routine {
 		case "security":
 			r.definer = d.Arg.GetBoolean().GetBoolval()
 		case "set":
-			if set := d.Arg.GetVariableSetStmt(); settingName(set.GetName()) == "search_path" {
+			switch set := d.Arg.GetVariableSetStmt(); settingName(set.GetName()) {
+			case "search_path":
 				r.path, r.paths = settingValues(set.Args), true
-			} else {
+			case "plpgsql.variable_conflict":
+				r.sets, r.conflicts = true, strings.ToLower(sqltree.Last(settingValues(set.Args)))
+			default:
 				r.sets = true
 			}
 		}
@@ -146,7 +150,7 @@ func (r *routine) readParameters(s *pg.CreateFunctionStmt, language string) {
 // sql reads a body in SQL.
 func (r *routine) sql(body string) {
 	if sqltext.Guard(body, true, sqltext.MaxTokensCeiling) != nil {
-		r.unseen = "its body is too complex"
+		r.unseen = script.ErrTooComplex.Error()
 		return
 	}
 	tree, err := pg.Parse(body)

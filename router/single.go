@@ -55,12 +55,6 @@ func (a *catalog) namesSharded(r *routine) (found bool) {
 	return found
 }
 
-// definesInText reports whether the body of a routine has the beginning of DDL, also within a string.
-func definesInText(definition string) bool {
-	words := strings.FieldsFunc(strings.ToLower(definition), func(r rune) bool { return (r < 'a' || r > 'z') && r != '_' })
-	return len(words) > 0 && slices.ContainsFunc(words[1:], func(w string) bool { return w == "create" || w == "alter" || w == "drop" })
-}
-
 // placeSingle places a statement that uses single tables, and writes no reference table. The rows of sharded tables are gathered on the first shard.
 func (a *placer) placeSingle() {
 	t := a.t

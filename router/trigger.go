@@ -146,7 +146,7 @@ func (a triggering) isRead(table *topology.Table, t *topology.Trigger) bool {
 func (a triggering) suppresses(table *topology.Table) bool {
 	list, known := table.Fired(topology.OnInsert)
 	for _, t := range list {
-		known = known && (!t.Rows || a.isRead(table, &t) && returnsNew(t.Source))
+		known = known && (!t.Rows || a.isRead(table, &t) && returnsNew(t.Source, false))
 	}
 	return !known
 }

@@ -2,30 +2,27 @@ package router
 
 import (
 	"slices"
-	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/script"
-	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
 
-// Questions about the body of a trigger that need no analysis of its queries. Those about statements ask the tree.
-// Those about words ask the tokens, as reach does: they err on the safe side, and need no parser for each write that is planned.
+// Questions about the body of a trigger that need no analysis of its queries.
 
 func hasHandler(s *script.Stmt) bool { return s.Verb == script.Block && s.Branches != nil }
 
-func isVariableNamed(n *pg.Node, name string) bool {
-	return slices.Equal(sqltree.Names(n.GetColumnRef().GetFields()), []string{name})
-}
-
-// returnsNew reports whether a trigger function always returns the new row.
-func returnsNew(body string) bool {
-	tree, err := script.Parse(body)
+// returnsNew reports whether a trigger function always returns the new row. With orNull it may also return NULL.
+func returnsNew(body string, orNull bool) bool {
+	tree, err := script.Outline(body)
 	return err == nil && !slices.ContainsFunc(tree.All(), func(s *script.Stmt) bool {
-		return s.Verb == script.Return && (s.Query == nil || !isVariableNamed(onlyValue(s.Query.Tree), "new"))
+		if s.Verb != script.Return || s.Query == nil {
+			return s.Verb == script.Return
+		}
+		value := onlyValue(sqltree.One(s.Query.SQL))
+		return bareName(value) != "new" && (!orNull || !value.GetAConst().GetIsnull())
 	})
 }
 
@@ -33,38 +30,47 @@ func returnsNew(body string) bool {
 func assignedColumns(body string, table *topology.Table) (columns []string) {
 	var targets [][]string
 	if tree, err := script.Parse(body); err == nil {
-		for _, s := range tree.All() {
-			targets = append(targets, s.Into...)
-		}
+		targets = assignedNames(tree)
 	} else if mentions(body, "new") { // it may be in another language
 		targets = [][]string{{"new"}}
 	}
 	for _, c := range table.Columns {
-		if slices.ContainsFunc(targets, func(name []string) bool { return name[0] == "new" && (len(name) == 1 || name[1] == c.Name) }) {
+		if slices.ContainsFunc(targets, func(name []string) bool {
+			at := slices.Index(name, "new") // a label may stand before it
+			return at >= 0 && (at == len(name)-1 || slices.Contains(name[at+1:], c.Name))
+		}) {
 			columns = append(columns, c.Name)
 		}
 	}
 	return columns
 }
 
-// mentions reports whether one of some words stands in a body, outside of strings and comments.
-func mentions(body string, words ...string) bool {
-	return slices.ContainsFunc(lex(body, false).tokens, func(t token) bool { return t.kind == sqltext.TokWord && slices.Contains(words, t.text) })
-}
-
-// maySet reports whether a BEFORE trigger may change a column: its function has the column's name, uses NEW as a whole, or returns another row.
-func maySet(t *topology.Trigger, column string) bool {
-	if t.Language != "plpgsql" || strings.Contains(strings.ToLower(t.Source), strings.ToLower(column)) {
-		return true
-	}
-	c := lex(t.Source, false)
-	for i, tok := range c.tokens {
-		isNew, returned := tok.isName() && tok.text == "new", c.word(i-1) == "return"
-		if returned && !isNew && c.word(i) != "null" || isNew && c.word(i+1) != "." && (!returned || c.word(i+1) != ";") {
-			return true
+// assignedNames returns the variables and fields that a body may change. Declarations, aliases and arguments of CALL count as changes.
+func assignedNames(tree *script.Stmt) (names [][]string) {
+	for _, s := range tree.All() {
+		names = append(names, s.Into...)
+		for _, v := range s.Variables {
+			names = append(names, []string{v.Name}, v.AliasFor)
+		}
+		if s.Verb == script.SQL && s.Query.Tree.GetCallStmt() != nil {
+			sqltree.Walk(s.Query.Tree, func(n *pg.Node) {
+				fields := sqltree.Names(n.GetColumnRef().GetFields())
+				names = append(names, slices.DeleteFunc(fields, func(field string) bool { return field == "" })) // NEW.* is NEW
+			})
 		}
 	}
-	return false
+	return names
+}
+
+// maySet reports whether a BEFORE trigger of table may change a column.
+func maySet(table *topology.Table, t *topology.Trigger, column string) bool {
+	return t.Language != "plpgsql" || !returnsNew(t.Source, true) || slices.Contains(assignedColumns(t.Source, table), column)
+}
+
+// computingVerbs are the statements that only compute expressions.
+var computingVerbs = []script.Verb{
+	script.Block, script.Assign, script.If, script.Case, script.While, script.ForInteger, script.ForEach,
+	script.Exit, script.Continue, script.Return, script.Raise, script.Assert, script.Diagnose,
 }
 
 // setsRowOnly reports whether a trigger only changes the row that is written.
@@ -72,28 +78,41 @@ func (a *catalog) setsRowOnly(t *topology.Trigger) bool {
 	if t.Language != "plpgsql" || t.When != "" {
 		return false
 	}
-	c := lex(t.Source, false)
-	for i, tok := range c.tokens {
-		switch name := strings.ToLower(tok.text); {
-		case tok.kind == sqltext.TokOpen, runsSQL[c.word(i)]:
-			return false
-		case tok.isName() && c.word(i+1) == "(" && !plainWords[name]:
-			fn := a.schema.Functions[name]
-			if !fn.Builtin || sequenceFunctions[name] || administrative[name] || hidden[name] || hasAnyPrefix(name, hiddenPrefixes) ||
-				fn.Volatility == topology.Volatile && !harmless[name] {
-				return false
-			}
-		}
+	tree, err := script.Outline(t.Source)
+	if err != nil || slices.ContainsFunc(tree.All(), func(s *script.Stmt) bool { return !slices.Contains(computingVerbs, s.Verb) }) {
+		return false
 	}
-	return true
+	tree, err = script.Parse(t.Source)
+	return err == nil && !tree.Contains(a.reachesBeyondRow)
 }
 
-var (
-	// runsSQL are the words with which PL/pgSQL does something beside the row.
-	runsSQL = wordSet(`select insert update delete merge truncate perform execute call do copy create alter drop grant revoke notify listen
-		lock table with set reset commit rollback open fetch move query into`)
+// reachesBeyondRow reports whether a node in an expression of a trigger may read or change more than variables.
+func (a *catalog) reachesBeyondRow(n *pg.Node) bool {
+	f := n.GetFuncCall()
+	if f == nil || f.Funcformat == pg.CoercionForm_COERCE_SQL_SYNTAX { // such as AT TIME ZONE
+		return isSubLink(n) || n.GetRangeVar() != nil || n.GetTypeCast() != nil && a.domainReaders(n.GetTypeCast().TypeName) != nil
+	}
+	name := sqltree.Last(sqltree.Names(f.Funcname))
+	fn := a.schema.Functions[name]
+	return !fn.Builtin || sequenceFunctions[name] || administrative[name] || hidden[name] || hasAnyPrefix(name, hiddenPrefixes) ||
+		fn.Volatility == topology.Volatile && !harmless[name]
+}
 
-	// plainWords may stand before a parenthesis without being a function.
-	plainWords = wordSet(`if elsif elseif and or not in is then else when case return while loop coalesce greatest least nullif row array between
-		like ilike from exists any all some numeric decimal varchar char timestamp timestamptz time interval`)
-)
+// functionWrites reports whether a function of users may write rows, or calls such a function. seen has the names that were looked at.
+func (a *catalog) functionWrites(name string, seen map[string]bool) bool {
+	if seen[name] {
+		return false
+	}
+	seen[name] = true
+	writes := func(called string) bool { return a.functionWrites(called, seen) }
+	return slices.ContainsFunc(a.schema.Functions[name].Routines, func(one topology.Routine) bool {
+		r := readRoutine(one.Definition)
+		if r.tree == nil {
+			return writesInText(one.Definition, writes)
+		}
+		return writesInText(r.textWithStrings(), writes) ||
+			r.tree.Contains(func(n *pg.Node) bool {
+				return isWrite(n) || writes(sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname())))
+			})
+	})
+}

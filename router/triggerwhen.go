@@ -23,7 +23,7 @@ func passesOver(table *topology.Table, t *topology.Trigger, set []string) bool {
 	}
 	return neverHolds(s.GetWhenClause(), func(name string) bool {
 		return !written(name) && !slices.ContainsFunc(table.Fires, func(other topology.Trigger) bool {
-			return other.Rows && other.Events&topology.OnUpdate != 0 && other.Narrowed != t.Narrowed && maySet(&other, name)
+			return other.Rows && other.Events&topology.OnUpdate != 0 && other.Narrowed != t.Narrowed && maySet(table, &other, name)
 		})
 	})
 }

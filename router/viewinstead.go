@@ -177,7 +177,7 @@ var eventNames = map[topology.TriggerEvents]string{topology.OnInsert: "INSERT", 
 // testedEvent returns x for the condition TG_OP = 'x', and "" for any other condition.
 func testedEvent(condition *pg.Node) string {
 	e := onlyValue(condition).GetAExpr()
-	if e.GetKind() != pg.A_Expr_Kind_AEXPR_OP || !slices.Equal(sqltree.Names(e.Name), []string{"="}) || !isVariableNamed(e.Lexpr, "tg_op") {
+	if e.GetKind() != pg.A_Expr_Kind_AEXPR_OP || !slices.Equal(sqltree.Names(e.Name), []string{"="}) || bareName(e.Lexpr) != "tg_op" {
 		return ""
 	}
 	return e.Rexpr.GetAConst().GetSval().GetSval()

@@ -52,7 +52,7 @@ func (c *call) handling(s *script.Stmt, in *scope) error {
 		return c.list(s.Body, in)
 	}
 	caught, err := c.attempt(func() error { return c.list(s.Body, in) })
-	cancels := func(b script.Branch) bool { return strings.Contains(strings.ToLower(b.Errors), "query_canceled") }
+	cancels := func(b script.Branch) bool { return slices.Contains(b.Conditions, "query_canceled") }
 	if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeQueryCanceled && slices.ContainsFunc(s.Branches, cancels) {
 		return refusal("a handler for a cancel", "Handle the error 57014 in the client.").WithDetail("%s", e.Message)
 	} else if caught == nil {

@@ -197,9 +197,9 @@ func (c *call) isLocal(q *script.Query) bool {
 // takesWhole reports whether a fragment can have a whole statement, and notes what that sets. labels are those of the fragment's loops around the statement.
 // A RAISE stays out of a loop, so that its notice comes at once.
 func (c *call) takesWhole(f *fragment, s *script.Stmt, labels []string) bool {
-	queries, body := slices.Concat(s.Args, []*script.Query{s.Query, s.Target}), s.Body
+	body := s.Body
 	for _, b := range s.Branches {
-		queries, body = append(queries, b.When), slices.Concat(body, b.Body)
+		body = slices.Concat(body, b.Body)
 	}
 	fits := false
 	switch s.Verb {
@@ -219,7 +219,7 @@ func (c *call) takesWhole(f *fragment, s *script.Stmt, labels []string) bool {
 		f.maySet(target)
 		fits = fits && !reshapes(f.in.find(target))
 	}
-	return fits && !slices.ContainsFunc(queries, func(q *script.Query) bool { return !c.fitsFragment(q, f.in) }) &&
+	return fits && !slices.ContainsFunc(s.Queries(), func(q *script.Query) bool { return !c.fitsFragment(q, f.in) }) &&
 		!slices.ContainsFunc(body, func(s *script.Stmt) bool { return !c.takesWhole(f, s, labels) })
 }
 

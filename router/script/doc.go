@@ -1,5 +1,6 @@
 // Package script reads the body of a function, procedure or DO block into a tree of statements.
 //
+//	body in PL/pgSQL ──────Outline────────────► Stmt ──► Query: SQL
 //	body in PL/pgSQL ──────Parse──────────────► Stmt ──► Query: SQL and its tree
 //	CREATE FUNCTION, DO ───Read───► Routine ──► Stmt ──► Query: also the places of its variables
 //

@@ -12,11 +12,12 @@ import (
 type parser struct {
 	routine *Routine
 	text    string
-	tokens  []token // those that are left
+	tokens  []token // the tokens that are not read yet
 	depth   int
 	labels  []string // of the blocks and loops around the next token, and "" for each loop
-	cursors []string // the names of those declared so far
+	cursors []string // the names of the cursors declared so far
 	queries []*Query
+	outline bool // see Outline
 
 	refusal error // the first reason why the proxy cannot run the body itself
 	err     error // why the body has no tree; refusal is set too
@@ -88,6 +89,9 @@ func (p *parser) until(words ...string) string {
 }
 
 func (p *parser) query(sql string) *Query {
+	if p.outline {
+		return &Query{SQL: sql}
+	}
 	n, err := sqltree.Read(sql)
 	if err != nil {
 		p.refuse(unreadable)

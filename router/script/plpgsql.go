@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 	"shardproxy/topology"
 )
@@ -17,10 +18,22 @@ const (
 
 const unreadable = "a statement in it cannot be read"
 
+// ErrTooComplex says that sqltext.Guard refuses a body.
+var ErrTooComplex = errors.New("its body is too complex")
+
 // Parse reads a body in PL/pgSQL, and returns its outermost block. It checks the syntax only as far as the tree needs it.
-func Parse(body string) (*Stmt, error) {
-	p := &parser{routine: &Routine{}, text: body}
+func Parse(body string) (*Stmt, error) { return (&parser{text: body}).parse() }
+
+// Outline is Parse without the grammar of SQL, which takes most of the time. Queries have no Tree, and variables no Type.
+func Outline(body string) (*Stmt, error) { return (&parser{text: body, outline: true}).parse() }
+
+func (p *parser) parse() (*Stmt, error) {
+	if sqltext.Guard(p.text, true, sqltext.MaxTokensCeiling) != nil {
+		return nil, ErrTooComplex
+	}
+	p.routine = &Routine{}
 	if s := p.body(); p.err == nil {
+		s.Conflicts = p.routine.Conflicts
 		return s, nil
 	}
 	return nil, p.err
@@ -46,7 +59,7 @@ func (p *parser) body() *Stmt {
 // list reads statements up to the word that ends their block or branch.
 func (p *parser) list() (list []*Stmt) {
 	if p.depth++; p.depth > depthMax {
-		p.refuse("its body is too complex")
+		p.refuse(ErrTooComplex.Error())
 	}
 	if p.depth > BlocksMax {
 		p.fail(errors.New("it is nested too deeply"))
@@ -187,7 +200,9 @@ func (p *parser) declaration() Variable {
 	v.Constant = p.take("constant")
 	ahead := *p
 	v.Written = p.until("%", "collate", "not", ":=", "=", "default")
-	v.Type, v.RowType = TypeName(v.Written), p.at("%") && p.peek(1).word() == "rowtype"
+	if v.RowType = p.at("%") && p.peek(1).word() == "rowtype"; !p.outline {
+		v.Type = TypeName(v.Written)
+	}
 	if p.take("%") && !p.take("rowtype") {
 		p.expect("type")
 		v.Like, v.Written = ahead.name(), v.Written+"%TYPE"

@@ -1,5 +1,13 @@
 package script
 
+import (
+	"slices"
+
+	pg "github.com/pganalyze/pg_query_go/v6"
+
+	"shardproxy/router/sqltree"
+)
+
 // Verb is the kind of a Stmt, as the context of an error names it.
 type Verb string
 
@@ -50,6 +58,7 @@ type Stmt struct {
 	Strict  bool
 	Reverse bool
 
+	Conflicts string // the outermost block of Parse: the value of #variable_conflict, or ""
 	Variables []Variable
 	Body      []*Stmt
 	Branches  []Branch // If, Case; Block: its handlers
@@ -64,6 +73,25 @@ func (s *Stmt) All() []*Stmt {
 		}
 	}
 	return all
+}
+
+// Queries returns the SQL of s, of its conditions and of its declarations, without the SQL of the statements within s.
+func (s *Stmt) Queries() []*Query {
+	list := append([]*Query{s.Target, s.Query}, s.Args...)
+	for _, v := range s.Variables {
+		list = append(list, v.Default, v.Cursor)
+	}
+	for _, b := range s.Branches {
+		list = append(list, b.When)
+	}
+	return slices.DeleteFunc(list, func(q *Query) bool { return q == nil })
+}
+
+// Contains reports whether any node in the SQL of s, or of a statement within s, satisfies is.
+func (s *Stmt) Contains(is func(*pg.Node) bool) bool {
+	return slices.ContainsFunc(s.All(), func(s *Stmt) bool {
+		return slices.ContainsFunc(s.Queries(), func(q *Query) bool { return sqltree.Contains(q.Tree, is) })
+	})
 }
 
 // Branch is a list of statements with the condition under which it runs.

@@ -1,0 +1,65 @@
+package router
+
+import (
+	"strings"
+	"testing"
+
+	"shardproxy/topology"
+)
+
+// withTrigger returns an analysis in whose schema the function f is a trigger BEFORE UPDATE of the table tasks.
+func withTrigger(t *testing.T, body string) (*analysis, *topology.Table) {
+	t.Helper()
+	a := newAnalysis(testSnapshot(t), &Env{SearchPath: []string{"public"}, StdStrings: true}, "", nil)
+	definition := "CREATE FUNCTION public.f()\n RETURNS trigger\n LANGUAGE plpgsql\nAS $function$" + body + "$function$\n"
+	a.schema.Functions["f"] = topology.Function{Routines: []topology.Routine{{Schema: "public", Definition: definition}}}
+	table := a.schema.Tables[topology.TableName{Schema: "public", Name: "tasks"}]
+	table.Triggers, table.Fires = true, []topology.Trigger{{
+		Events: topology.OnUpdate, Each: true, Before: true, Function: topology.TableName{Schema: "public", Name: "f"}, Language: "plpgsql", Source: body,
+	}}
+	return a, table
+}
+
+func TestTriggerBodies(t *testing.T) {
+	for _, c := range []struct {
+		body                       string
+		rowOnly, setsTitle, writes bool
+	}{
+		{"BEGIN NEW.title := now() AT TIME ZONE 'UTC'; RETURN NEW; END", true, true, false},
+		{"BEGIN IF NEW.title = '' THEN RETURN NULL; END IF; /* DELETE FROM users */ RETURN NEW; END", true, false, false},
+		{"BEGIN RETURN OLD; END", true, true, false},
+		{"BEGIN f.new := OLD; RETURN NEW; END", true, true, false},
+		{"DECLARE n ALIAS FOR NEW; BEGIN n.title := ''; RETURN NEW; END", true, true, false},
+		{"DECLARE new tasks; BEGIN RETURN NEW; END", true, true, false},
+		{"BEGIN CALL p(NEW.*); RETURN NEW; END", false, true, false},
+		{"BEGIN NEW.id := max(id) FROM users; RETURN NEW; END", false, false, false},
+		{"DECLARE n int := nextval('s'); BEGIN RETURN NEW; END", false, false, false},
+		{"BEGIN DELETE /* all */ FROM users; RETURN NEW; END", false, false, true},
+		{"BEGIN EXECUTE 'UPDATE '||t||' SET a = 1'; RETURN NEW; END", false, false, true},
+		{"BEGIN DELETE FROM users no grammar; RETURN NEW; END", false, true, true},
+	} {
+		a, table := withTrigger(t, c.body)
+		if got := a.setsRowOnly(&table.Fires[0]); got != c.rowOnly {
+			t.Errorf("setsRowOnly(%q) = %t, want %t", c.body, got, c.rowOnly)
+		}
+		if got := maySet(table, &table.Fires[0], "title"); got != c.setsTitle {
+			t.Errorf("maySet(%q, title) = %t, want %t", c.body, got, c.setsTitle)
+		}
+		if got := a.functionWrites("f", map[string]bool{}); got != c.writes {
+			t.Errorf("functionWrites(%q) = %t, want %t", c.body, got, c.writes)
+		}
+	}
+}
+
+func TestVariableConflicts(t *testing.T) {
+	for _, c := range []struct{ clause, option, want string }{
+		{"", "-- use_variable\n", ""},
+		{"", "#variable_conflict USE_COLUMN\n", "use_column"},
+		{`SET "plpgsql.variable_conflict" TO 'Use_Variable'`, "", "use_variable"},
+	} {
+		definition := strings.Replace(functionWithBody(c.option+"BEGIN END"), "AS", c.clause+" AS", 1)
+		if got := readRoutine(definition).conflicts; got != c.want {
+			t.Errorf("%s: conflicts = %q, want %q", definition, got, c.want)
+		}
+	}
+}
