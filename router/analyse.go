@@ -29,7 +29,7 @@ const (
 const (
 	hintComment = "Name the shard with a comment: /* shardproxy: key=… */"
 
-	maxReferences = 1_000 // of tables: views and CTEs multiply, each use counts what is in it
+	maxReferences = 1_000 // references to tables; each use of a view or CTE counts its tables again
 	maxViews      = 32    // nested in each other
 )
 
@@ -157,7 +157,7 @@ func analyseHinted(snap *topology.Snapshot, env *Env, sql string, lits []Literal
 		a.statement(tree.Stmts[0].Stmt)
 		switch a.t.Kind {
 		case Tx, Set, Show, Discard, Prepare, Execute, Deallocate, Cursor, Close, Listen, Notify, Explain, Copy:
-			a = newAnalysis(snap, env, sql, lits) // it does not run on one shard: the comment says nothing
+			a = newAnalysis(snap, env, sql, lits) // the statement does not run on one shard, so its routing comment is ignored
 			a.statement(tree.Stmts[0].Stmt)
 			return a.t, false, nil
 		case Reject: // not even a shard by itself could do it
@@ -326,7 +326,7 @@ func (a *analysis) fillTemplate() {
 			a.cacheable = a.cacheable && (len(a.lits) == 0 || t.Routing.Combine)
 		}
 	} else {
-		t.Effects.Reservations = nil // it has asked for that shard's own numbers
+		t.Effects.Reservations = nil // the client has asked for the sequences of that shard
 	}
 	a.readCatalogOfFirst()
 	a.attachDrawing()

@@ -14,8 +14,8 @@ import (
 // be added that leaves rows out: see anchor.
 type spot struct {
 	v      *pg.RangeVar
-	target bool   // of UPDATE, DELETE or MERGE
-	merges bool   // of MERGE
+	target bool   // the table is the target of UPDATE, DELETE or MERGE
+	merges bool   // the statement is a MERGE
 	name   string // by which its columns are qualified
 	column string // the shard key
 }
@@ -231,7 +231,7 @@ func (t *tokens) joined(found *anchor) {
 	cases := 0
 	t.stretch(found, func() bool {
 		switch {
-		case t.is("on"): // that of a join in USING comes before
+		case t.is("on"): // the ON of a join within USING comes earlier
 			found.first = t.number + 1
 		case t.is("case"):
 			cases++

@@ -20,11 +20,11 @@ type bodyReader struct {
 	r      *routine
 	level  *level
 	scalar map[string]output   // variables of which something is known
-	record map[string][]output // those that are rows
+	record map[string][]output // the same for variables that hold rows
 	names  []string            // of each parameter: $n, and its own name
 }
 
-// call reads a call of a routine of users by what its body does. It returns false if no definition tells that.
+// call analyses the body of a called routine of users. It returns false if the schema lacks a definition that the name may mean.
 func (a *reader) call(f *pg.FuncCall, fn topology.Function, sc *scope) bool {
 	if len(fn.Routines) == 0 || fn.Others {
 		return false
@@ -40,7 +40,7 @@ func (a *reader) call(f *pg.FuncCall, fn topology.Function, sc *scope) bool {
 			list = append(list, candidate{r, args})
 		}
 	}
-	for _, c := range list { // the types of the arguments tell PostgreSQL which it is: all of them must be right
+	for _, c := range list { // PostgreSQL chooses by the types of the arguments, so the plan must fit every candidate
 		a.body(c.r, c.args, sc, len(list) == 1)
 	}
 	if len(list) == 0 { // the shard has to say so
@@ -60,7 +60,7 @@ func (a *reader) body(r *routine, args []*pg.Node, sc *scope, only bool) {
 			defaults = append(defaults, step{queries: []*pg.Node{sqltree.Selecting(p.Defexpr)}, hidden: true})
 		}
 	}
-	if r.immutable && !a.readsTables(r, map[string]bool{}) { // as it says
+	if r.immutable && !a.readsTables(r, map[string]bool{}) { // IMMUTABLE is trusted
 		if defaults == nil {
 			return
 		}
@@ -120,7 +120,7 @@ func (a *findings) unseenCode(r *routine) {
 	})
 }
 
-// argument tells what is known of the value of a parameter. only says that no other function can be meant, which may give the argument another type.
+// argument returns the known facts about a parameter's value. only says that the call has no other candidate, which could give the argument another type.
 func (a *reader) argument(n *pg.Node, of *pg.TypeName, sc *scope, only bool) output {
 	name, array := typeName(of)
 	t := keyTypeNamed(name)
@@ -201,7 +201,7 @@ func (a *catalog) queries(r *routine, visit func(*pg.Node)) {
 func (b *bodyReader) read() {
 	a, r := b.reader, b.r
 	called := r.text + r.event                      // each event has its own steps
-	if again, active := a.calling[called]; active { // it is read once more for all such calls
+	if again, active := a.calling[called]; active { // recursion: one further reading covers all recursive calls
 		*again = true
 		return
 	}

@@ -168,7 +168,7 @@ func (a *placer) mayBeRefused() bool {
 
 // columnsOf gives the columns of a scan as far as the plan of a statement depends on them. rows are those of its query. ok is false where they are not known.
 func (in *Scan) columnsOf(rows rowset) (columns []Column, ok bool) {
-	number := Column{Name: noName, OID: 20, Type: "pg_catalog.int8"} // it fits all aggregates
+	number := Column{Name: noName, OID: 20, Type: "pg_catalog.int8"} // every aggregate accepts this type
 	if in.Gives != GivesRows && in.Gives != givesWhole {
 		return slices.Repeat([]Column{number}, len(selectOf(in.pull).TargetList)), true
 	}

@@ -185,7 +185,7 @@ func (a *callFinder) onlyCall(query *pg.Node) (only *pg.FuncCall) {
 	return only
 }
 
-// works reports whether a routine may do more than compute a value. seen has those that were looked at.
+// works reports whether a routine may do more than compute a value. seen has the routines visited so far.
 func (a *callFinder) works(r *routine, seen map[string]bool) bool {
 	found := r.unseen != "" && !r.immutable
 	if seen[r.text] {
@@ -231,7 +231,7 @@ func (a *callFinder) callsOnce(n *pg.Node, f *pg.FuncCall) bool {
 		}
 	case *pg.Node_RangeVar:
 		query := a.ctes[v.RangeVar.Relname]
-		delete(a.ctes, v.RangeVar.Relname) // it may read itself
+		delete(a.ctes, v.RangeVar.Relname) // a recursive CTE reads itself
 		defer func() { a.ctes[v.RangeVar.Relname] = query }()
 		parts = []*pg.Node{query}
 	case *pg.Node_RangeFunction:

@@ -11,7 +11,7 @@ import (
 	"shardproxy/topology"
 )
 
-// catalog tells what the names of a statement mean.
+// catalog resolves the names in a statement.
 type catalog struct {
 	schema      *topology.Schema
 	temporaries *topology.Temporaries       // of the session

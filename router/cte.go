@@ -14,9 +14,9 @@ type cteEnv struct {
 // it stood there; a data-modifying statement once, where it is defined.
 type cte struct {
 	expr      *pg.CommonTableExpr
-	env       *cteEnv // what its query sees
+	env       *cteEnv // the CTEs that its query can name
 	scope     *scope  // around its query
-	done      *rowset // of a data-modifying statement
+	done      *rowset // the result of a data-modifying statement
 	active    bool    // its query is being analysed
 	recursive bool    // its query refers to itself
 }
@@ -63,7 +63,7 @@ func (a *reader) with(w *pg.WithClause, outer *scope, env *cteEnv) *cteEnv {
 	return env
 }
 
-// cte is what a reference to c gives.
+// cte returns the rows of a reference to c.
 func (a *reader) cte(c *cte) rowset {
 	switch {
 	case c.done != nil:

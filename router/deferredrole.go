@@ -46,7 +46,7 @@ func DependsOnRole(schema *topology.Schema, env *Env, sql string) bool {
 				strings.HasPrefix(word, "has_") && strings.HasSuffix(word, "_privilege")
 		}
 	})
-	var target *topology.Table // of a plain INSERT: policies can only deny it
+	var target *topology.Table // the table of a plain INSERT: policies can only deny such a write
 	if n := sqltree.One(sql); n.GetInsertStmt() != nil && n.GetInsertStmt().OnConflictClause == nil {
 		v := n.GetInsertStmt().Relation
 		if target, _ = r.table(v); sqltree.Contains(n, func(n *pg.Node) bool { return n.GetRangeVar().GetRelname() == v.Relname }) {

@@ -29,7 +29,7 @@ func readBlock(s *pg.DoStmt) *routine {
 // do reads DO, which is placed like the call of a procedure. So the proxy runs a block with DDL:
 // if each shard ran it, their rows could lead them into different branches and handlers.
 func (a *definer) do(s *pg.DoStmt) {
-	a.cacheable = false // it depends on the text within
+	a.cacheable = false // the plan depends on the body, which is a literal
 	r := readBlock(s)
 	if r.unseen != "" || a.env.Bound || !slices.ContainsFunc(r.queries(), ddl.IsDefinition) {
 		a.runs(func(sc *scope) { a.body(r, nil, sc, true) })

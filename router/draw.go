@@ -22,14 +22,14 @@ type numbering struct {
 	numbers    []string                    // see Effects.Numbers
 	drawn      []string                    // sequences from which the first shard draws by itself, for single tables
 	setsEach   bool                        // setval is one of the calls
-	numberedBy *Error                      // what refuses a statement that the first shard cannot run
+	numberedBy *Error                      // the error for the case that the first shard cannot run the statement
 	asked      bool                        // the statement is a query of a Repartition
 	drawing    Drawing
 	defaults   int  // how many draws are defaults of columns, which depend on no literal
 	undrawn    bool // drawing lacks something
 }
 
-// DrawVerb is what is done to a sequence.
+// DrawVerb is an operation on a sequence.
 type DrawVerb uint8
 
 const (
@@ -53,7 +53,7 @@ type Draw struct {
 	Sequence string // as regclass reads it; DrawDefault, DrawComputed: SQL of the default; DrawTotals: a totalsQuery; for slots: a query of the arguments
 	Named    string // SQL that gives the sequence where Sequence is "", such as pg_get_serial_sequence('t', 'id')
 	Type     uint32 // DrawDefault, DrawComputed: OID of the column's type
-	Identity bool   // of an identity column: asks for no privilege
+	Identity bool   // the sequence belongs to an identity column, and needs no privilege
 	Value    string // DrawSet
 	Called   bool   // DrawSet: the next number is the one behind Value; DrawPositions: the current position is wanted too
 }

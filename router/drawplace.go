@@ -27,7 +27,7 @@ func (a *numbering) placeCalls(n *pg.Node) {
 			a.wholes[cell.GetFuncCall()] = true
 		}
 	}
-	if !strings.Contains(strings.ToLower(a.sql), "val") { // as in all their names
+	if !strings.Contains(strings.ToLower(a.sql), "val") { // the name of every sequence function has these letters
 		return
 	}
 	sqltree.Walk(n, func(n *pg.Node) {

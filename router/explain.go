@@ -33,7 +33,7 @@ func (a *analysis) explain(s *pg.ExplainStmt) {
 	case *pg.Node_SelectStmt, *pg.Node_InsertStmt, *pg.Node_UpdateStmt, *pg.Node_DeleteStmt, *pg.Node_MergeStmt:
 		a.top = s.Query.GetSelectStmt()
 		a.rows(s.Query)
-		a.top = nil // it is no query itself
+		a.top = nil // EXPLAIN itself is no query
 	case *pg.Node_DeclareCursorStmt:
 		a.rows(v.DeclareCursorStmt.Query)
 	default:

@@ -29,7 +29,7 @@ type finalStepper struct {
 	s         *pg.SelectStmt
 	sc        *scope
 	source    int        // the number of the source that its rows are in Final
-	collected []*pg.Node // what the columns of the fragment are, each once
+	collected []*pg.Node // the expressions of the fragment's columns, without duplicates
 	index     map[string]int
 	why       string // why there is no such Gather, "" as long as there is one
 }

@@ -24,7 +24,7 @@ type findings struct {
 	undivided    bool   // a trigger needs all rows that the statement writes at once
 	diverges     string // why the statement may do something else on each shard
 	unordered    string // the same, because of the order of rows: see takesOrder
-	firstBy      string // what needs the first shard
+	firstBy      string // the part of the statement that needs the first shard
 	singleBy     string // the first single table, or function of such tables
 	primaryOnly  string // why a replica cannot answer it
 	ungathered   string // why the rows below a view cannot be collected with the client's rights
@@ -38,7 +38,7 @@ type findings struct {
 	ends         bool // a procedure in it may commit
 	bodies       int  // in how many bodies of functions the node stands that is read
 
-	catching  catches  // of the handlers around the node that is read
+	catching  catches  // the errors that the handlers around the current node catch
 	settles   bool     // a routine or trigger in it leaves entries, keys or deferred statements to the proxy
 	accesses  []access // of its triggers and functions, in their order
 	attribute string   // a function of users that it calls as a field

@@ -21,7 +21,7 @@ type Footprint struct {
 
 	Accesses  []Access
 	Final     bool // one shard then runs a final step
-	Relocates bool // it may bring rows to other shards
+	Relocates bool // the statement may move rows to other shards
 }
 
 // Reach says how the shards of an Access are chosen.
@@ -39,13 +39,13 @@ type Access struct {
 	Reach    Reach
 	Table    topology.TableName // the first sharded table in it, if there is one
 	Values   int                // ReachKeys: how many values lead to its shards; 0: the elements of an array, or the rows of a query
-	Narrowed bool               // the values are those of an earlier access
+	Narrowed bool               // an earlier access supplies the values
 	LookUps  []IndexRead        // of each value
 }
 
 // IndexRead is a look-up in a global index, or in counterparts.
 type IndexRead struct {
-	Of      topology.TableName // whose rows it finds
+	Of      topology.TableName // the table whose rows the index finds
 	Several bool               // a value may have several rows
 }
 

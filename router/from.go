@@ -189,7 +189,7 @@ func (a *reader) tableItem(v *pg.RangeVar, sc *scope) *item {
 		it := named(a.view(v, table), v.Alias, v.Relname)
 		a.noteSpot(it, v)
 		return it
-	case table.Sequence && !table.IsTemporary(): // all numbers are those of the first shard
+	case table.Sequence && !table.IsTemporary(): // only the first shard's sequences are used
 		a.mention(table)
 		a.t.Traits.First, a.firstBy = true, "sequence "+quoteName(table.Name)
 		return named(rowset{open: true}, v.Alias, v.Relname)

@@ -193,7 +193,7 @@ func (g *gatherer) query(s *pg.SelectStmt, env *cteEnv, operand bool) *pg.Select
 	return s
 }
 
-// with replaces the queries of WITH by those that stand for them in the final step. It gives env with their names.
+// with replaces the queries of WITH by their forms for the final step. It returns env with their names added.
 func (g *gatherer) with(w *pg.WithClause, env *cteEnv) *cteEnv {
 	if w == nil {
 		return env

@@ -18,7 +18,7 @@ import (
 // frame is a SELECT around its condition.
 type frame struct {
 	where    Span   // zero if it has no condition that can be replaced
-	literals string // those outside of the condition
+	literals string // the literals outside of the condition
 }
 
 var behindWhere = []string{"group", "having", "window", "order", "limit", "offset", "fetch", "for"}

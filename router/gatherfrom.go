@@ -14,13 +14,13 @@ type gatherFrom struct {
 	*gatherer
 	env     *cteEnv
 	members []member
-	of      *pg.SelectStmt // whose FROM it is; nil in a write
+	of      *pg.SelectStmt // the query that has this FROM; nil in a write
 	driving *pg.RangeVar   // see drivingTable
 	used    usedColumns    // other columns are not gathered: the client may have no right to read them
 	unsure  bool           // a join hides which columns are used
 	every   bool           // all columns of each are used
 
-	reduced map[*pg.RangeVar]*pg.Node // what stands for the tables of reduced scans
+	reduced map[*pg.RangeVar]*pg.Node // the replacement for each table of a reduced scan
 }
 
 // member is a name in FROM that can stand before a column.

@@ -61,7 +61,7 @@ type narrower struct {
 	columns scanColumns
 	forms   map[ColumnRef]*Scan // see form
 	added   map[*Scan]*pg.Node  // the condition that each form has more than its scan
-	known   []bool              // of each scan: its rows are there before those of the scan that is narrowed next
+	known   []bool              // for each scan: its rows are fetched before the next narrowed scan runs
 	broad   []bool              // of each scan: see Narrowing.Broad
 }
 

@@ -179,7 +179,7 @@ type Scan struct {
 	literals []Literal
 }
 
-// Scan.Gives of what is often too much to be collected, and need not be in another form of the statement.
+// Values of Scan.Gives for results that are often too large to collect, and that a rewritten statement could avoid.
 const (
 	GivesRows   = "rows of the result"
 	GivesGroups = "groups with partial aggregates"

@@ -66,7 +66,7 @@ func (a *findings) protected(s *step, i int, read func()) {
 	a.catching = outer
 }
 
-// writeInBody notes what a write in a routine or trigger leaves to the proxy. columns are those that an UPDATE sets.
+// writeInBody notes the checks that a write in a routine or trigger leaves to the proxy. columns are the columns that an UPDATE sets.
 func (a *reader) writeInBody(table *topology.Table, event topology.TriggerEvents, columns []string) {
 	for i := range table.Fires {
 		if t := &table.Fires[i]; event == topology.OnUpdate && t.Before {

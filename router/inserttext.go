@@ -35,7 +35,7 @@ func readInsert(a *Args, from int) *insertText {
 	return found
 }
 
-// readParams finds the parameters of any statement of ours.
+// readParams finds the parameters in a statement that the proxy has written.
 func readParams(sql string) []paramSpan {
 	lx, found := sqltext.Lexer{SQL: sql, StdStrings: true}, insertText{}
 	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
@@ -71,7 +71,7 @@ type rowFinder struct {
 	begun  bool // the last token is VALUES
 	name   bool // the last token says that a name follows
 	depth  int  // of parentheses
-	start  int  // of the outermost one that is open
+	start  int  // the position of the outermost open parenthesis
 	into   bool // the table of the INSERT stands before
 	opened int  // parentheses that open directly before the next token
 	inner  bool // the last token is VALUES, directly behind all parentheses that are open

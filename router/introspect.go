@@ -72,7 +72,7 @@ type placedName struct {
 	at     int // byte
 	tokens int32
 	text   string
-	alias  string // that a relation without one gets, so that its name goes on to work; or ""
+	alias  string // the alias added to a relation without one, so that its old name still works; or ""
 }
 
 // introspect finds out how the names of catalogs change in a statement. It returns nil if they do not.
@@ -169,7 +169,7 @@ func (a *introspecter) group(s *pg.SelectStmt) {
 
 // placed gives the names that change.
 func (a *introspecter) placed() (list []placedName) {
-	changed := map[string]bool{} // by the names that columns have before them
+	changed := map[string]bool{} // keyed by the qualifier of columns
 	for _, v := range a.relations {
 		schema, name := a.shown(v), v.Relname
 		if schema == "" {

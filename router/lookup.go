@@ -15,7 +15,7 @@ import (
 // Finder finds rows by their values in a global index.
 type Finder struct {
 	Entries *topology.Table
-	Of      *topology.Table // whose rows they are
+	Of      *topology.Table // the table whose rows are looked up
 }
 
 // Entry is a place in the entries of a global index, of which all rows with some value have one.
@@ -108,7 +108,7 @@ func (l *lookup) many() bool {
 	return false
 }
 
-// Indexes gives the names of the global indexes that tell the statement's shards.
+// Indexes returns the names of the global indexes by which the statement finds its shards.
 func (r *Routing) Indexes() (list []string) {
 	lookups := slices.Clone(r.lookups)
 	for _, m := range r.meetings {

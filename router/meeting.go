@@ -117,7 +117,7 @@ func (a *catalog) conflicting(table *topology.Table, c *pg.OnConflictClause) (li
 	if !table.Partitioned {
 		return a.conflictingBy(table, by, named)
 	}
-	if named != "" { // those of the partitions have other names
+	if named != "" { // the constraints of the partitions have other names
 		at := slices.IndexFunc(table.Uniques, func(u topology.Unique) bool { return u.Name == named })
 		if at < 0 {
 			return nil, false

@@ -176,7 +176,7 @@ func (b *finalStepper) outputs() (list []*pg.Node) {
 	return list
 }
 
-// int8Target is what LIMIT and OFFSET make of an expression.
+// int8Target converts an expression to bigint, as LIMIT and OFFSET do.
 func int8Target(n *pg.Node) *pg.Node {
 	if n == nil {
 		n = exprOf("NULL")

@@ -31,7 +31,7 @@ type namer struct {
 	a       *catalog
 	aliases map[*pg.RangeVar]string // nil, or those that tables have been given as their name alone means another one
 	known   map[string]bool         // names that an alias may not have
-	unclear bool                    // a name may stand for a column, or for a table that has an alias of ours
+	unclear bool                    // a name may mean a column, or a table to which the proxy gave an alias
 }
 
 // shortNames writes schema.table.column as table.column wherever that means the same.

@@ -16,12 +16,12 @@ type anchor struct {
 	std         bool // standard_conforming_strings, when the tokens were counted
 	first, last int32
 	cut         anchorCut
-	before      string // what is to stand before the token first
+	before      string // the text to insert before the token first
 	after       string // … and behind the token last; the condition follows, and then tail
 	tail        string
 	hash        string  // SQL of a row's key hash
 	refusal     *Error  // set where the text has no such place: why
-	next        *anchor // that of another arm of a UNION ALL, which stands before this one in the text
+	next        *anchor // the anchor of an earlier arm of the same UNION ALL
 }
 
 // anchorCut says which part of the text is replaced.
@@ -38,7 +38,7 @@ type Owned struct {
 	SQL   string
 	from  string // the client's text
 	edits [2]edit
-	below *Owned // whose SQL from is, of a statement with several anchors
+	below *Owned // with several anchors: the Owned whose SQL is the text in from
 }
 
 // edit is one change of a text, in bytes.

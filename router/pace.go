@@ -27,5 +27,5 @@ func (p *Pace) Took(d, light int64) {
 	default:
 		d = was - (was-d)/paceDown
 	}
-	p.nanos.Store(max(d, 1)) // of two at the same moment one may be lost
+	p.nanos.Store(max(d, 1)) // a concurrent update may be lost
 }

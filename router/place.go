@@ -13,11 +13,11 @@ import (
 // placer decides where a statement runs that has been read.
 type placer struct {
 	*reader
-	result rowset // what the statement itself gives
+	result rowset // the result of the statement itself
 	pieces bool   // make a Gather even if the rows need no final step
 }
 
-// place decides where the statement n runs. rows are what it gives.
+// place decides where the statement n runs. rows describes its result.
 //
 // For each reference to a sharded table it proves that rows of other shards do not matter. That is so where the table's shard key is one of
 // some constants, or is equal, directly or by way of other columns, to a key that is. Where there is no constant, all tables must follow one
@@ -65,7 +65,7 @@ func (a *placer) place(rows rowset, n *pg.Node) {
 	switch {
 	case !a.lockedCopies || a.t.Kind == All:
 	case a.t.Kind == Any || locksOnFirst:
-		a.t.Traits.First = true // so that two who lock one row meet
+		a.t.Traits.First = true // two sessions that lock the same row must lock the same copy
 	default:
 		a.refuse(&Error{
 			Code:    codeNotSupported,

@@ -49,7 +49,7 @@ type Subplan struct {
 
 	Shape    *Text  // a SELECT with the same columns, which is never run; nil: no other text uses its rows
 	Compared bool   // its values may be compared, so their collations matter
-	Gives    string // what its rows are, in words
+	Gives    string // a description of its rows
 }
 
 // Planned is a text with its Template.
@@ -59,7 +59,7 @@ type Planned struct {
 	Literals []Literal
 }
 
-// Use is what the choice of a plan needs to know of one execution.
+// Use holds the facts of one execution on which the choice of a plan depends.
 type Use struct {
 	Shards  int // how many the statement's keys lead to
 	Entries *Entries

@@ -14,7 +14,7 @@ import (
 
 const (
 	entryBytes = 2 << 10 // the least that a plan weighs; that of a short statement for one shard is smaller
-	nodeBytes  = 128     // what the cache itself needs for an entry
+	nodeBytes  = 128     // the cache's own overhead for an entry
 )
 
 // planCache holds the Templates of normal forms. It is shared by all sessions; a hit takes no

@@ -58,7 +58,7 @@ type Explanation struct {
 	Args         *Args
 	Shards       []topology.ShardID // where the statement's keys lead
 	AnyShard     topology.ShardID
-	ShardsAtOnce int // that may work for one read
+	ShardsAtOnce int // how many shards may work on one read at a time
 
 	lines   []string
 	limited []topology.ShardID
@@ -237,7 +237,7 @@ func (n *Narrowing) String() string {
 	return text + "of all shards"
 }
 
-// FoundBy says that some global indexes tell the shards.
+// FoundBy says that the shards are looked up in some global indexes.
 func FoundBy(indexes []string) string {
 	return "found by global index " + strings.Join(indexes, " and ")
 }

@@ -26,7 +26,7 @@ type Text struct {
 
 // sourceRef is one place in a Text that reads the rows of a source.
 type sourceRef struct {
-	number int // that its marks have
+	number int // the number in its marks
 	source int
 	hidden int // how many columns, the last, are only there for the order
 }

@@ -21,7 +21,7 @@ type reader struct {
 	copies       []*topology.Table // reference tables that are written
 	written      []keySet          // keys of rows to be written, besides the tables' own
 	insert       keySet            // keys of the rows of a top-level INSERT … VALUES
-	nullKey      *Error            // what a row without its shard key is refused with
+	nullKey      *Error            // the error for a row without its shard key
 	setting      bool              // its final step sets a sequence
 	rowLocks     string            // the function that takes an advisory lock, or notifies, for each row
 	rowPins      bool              // one of them holds its locks past the transaction
@@ -30,9 +30,9 @@ type reader struct {
 	locks        bool              // it locks rows
 	lockedCopies bool              // a row lock on a reference table
 	lockedQuery  bool              // a row lock on what a sub-query in FROM reads
-	last         *lastStep         // of top, where it is no set operation
+	last         *lastStep         // the last step of top, unless top is a set operation
 	selected     *scope            // of the SELECT that was read last
-	union        *lastStep         // of top, where it is one
+	union        *lastStep         // the last step of top, if top is a set operation
 	// constantTargets is the select list of a statement that gives one row, whatever there is.
 	constantTargets []*pg.Node
 	part            *part            // the statement is a part of one that is gathered, nil if it is not

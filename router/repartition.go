@@ -63,7 +63,7 @@ func (f *Repartition) Stays() bool { return f.row.Template.Kind == Any }
 // Single reports whether that is a single table.
 func (f *Repartition) Single() bool { return f.row.Template.Traits.Single }
 
-// Private reports whether nobody else can notice what is inserted: see Traits.Private.
+// Private reports whether other sessions cannot notice the inserted rows: see Traits.Private.
 func (f *Repartition) Private() bool { return f.row.Template.Traits.Private }
 
 // Key gives the column of a row, from 0, that decides which shard owns the row, and the type of the shard key. It gives -1 where all rows have

@@ -49,7 +49,7 @@ func CustomNames(text string) []string {
 // residueReader finds the Residue in the code that a statement reaches.
 type residueReader struct {
 	Residue
-	custom           []string // what may be names of custom settings, in the strings of the code
+	custom           []string // possible names of custom settings, from the strings of the code
 	locks, unlocks   bool     // advisory locks of the session, in stored code
 	listens, defines bool
 	reads            bool // current_setting

@@ -44,7 +44,7 @@ func (c Config) Validate() error {
 
 const maxBytesCeiling = 1 << 30 // PostgreSQL's own limit of a message
 
-// Env is what a session's settings mean for the reading of a statement.
+// Env holds the settings of a session on which the analysis of a statement depends.
 //
 // ID stands for the content in the plan cache: two Envs of one ID must be equal, also between
 // sessions.
@@ -53,8 +53,8 @@ type Env struct {
 	SearchPath []string // schemas in order, without quotes, "$user" resolved
 	StdStrings bool     // standard_conforming_strings
 	Bound      bool     // the session is bound to one shard (SET shardproxy.key, shardproxy.shard)
-	Asks       bool     // no global index tells where rows are: all shards are asked
-	Blind      bool     // with Asks: nor do parameters in conditions, as the value of one cannot be read
+	Asks       bool     // all shards are asked, and no global index is used
+	Blind      bool     // with Asks: parameters choose no shard either, because one value cannot be read
 	NoViews    bool     // the session may not read views of users (restrict_nonsystem_relation_kind)
 
 	Temporaries *topology.Temporaries // the session's temporary objects, nil for none
@@ -227,7 +227,7 @@ type ParamSource interface {
 	ParamType(i int) uint32
 }
 
-// Args is what differs between two executions of one Template.
+// Args holds the values that differ between two executions of one Template.
 type Args struct {
 	SQL         string
 	Literals    []Literal        // of SQL, as Scratch has them
@@ -241,7 +241,7 @@ type Args struct {
 	LookUpCache *LookUpCache // with Entries; may be nil
 }
 
-// Keys tell whose rows statements read or change, by the hashes of their shard keys. The zero value says that this is not known.
+// Keys has the hashes of the shard keys of the rows that statements read or change. The zero value means that the keys are not known.
 type Keys struct {
 	List []topology.KeyHash // at most keysMax, some perhaps twice
 	More bool               // rows of other keys are read or changed too

@@ -27,12 +27,12 @@ type routine struct {
 	event     string         // see readTrigger
 	variables map[string]int // how many of its variables have each name
 	path      []string       // its own search path
-	paths     bool           // it has one
+	paths     bool           // the routine sets search_path
 	values    []step         // set variables where they are declared
 	steps     []step
-	unseen    string // why its text does not tell what it does, "" if it does
+	unseen    string // why the body cannot be analysed; "" if it can
 
-	procedure    bool // or DO
+	procedure    bool // also true for DO
 	body         string
 	tree         *script.Stmt // of a body in PL/pgSQL that can be parsed
 	conflicts    string       // as script.Routine.Conflicts, also from a SET clause
@@ -52,7 +52,7 @@ type step struct {
 	repeats bool    // a loop
 	hidden  bool    // its query is a text that EXECUTE runs: it does not see the variables
 	built   bool    // it runs SQL that is put together at run time
-	catches catches // of the handlers of a block
+	catches catches // the errors that the handlers of a block catch
 
 	deferrable *script.Stmt // its statement, if that gives no value to the rest of the body: then the proxy may run it for a trigger
 }

@@ -44,12 +44,12 @@ type relation struct {
 	scalar  bool   // a function in FROM that may give values without fields
 	spot    *spot  // where the statement can say which of its rows count, nil if it cannot
 	within  string // the function in whose body it stands, "" for the statement itself
-	arms    []arm  // of a UNION ALL: each of its rows is one of one of them
+	arms    []arm  // the arms of a UNION ALL: each row comes from one arm
 	home    *node  // of a table that is co-located with another one: see place
 
 	conditions []*pg.Node // on its own columns alone, which all its rows that matter meet: see noteCondition
 
-	ors [][]map[*node]keySet // for each OR that all its rows that matter meet: the constants of each arm
+	ors [][]map[*node]keySet // for each OR that every relevant row satisfies: the constants of each arm
 }
 
 // arm is an operand of a UNION ALL.
@@ -71,7 +71,7 @@ func (r *relation) isTable() bool {
 // key is the node of the relation's shard key.
 func (r *relation) key() *node { return r.columns[r.table.Key].node }
 
-// place is the node of what decides where the relation's rows are: its shard key, or that of the rows with which they are co-located.
+// place returns the node that decides the shard of the relation's rows: its own shard key, or the key of the rows with which they are co-located.
 func (r *relation) place() *node {
 	if r.home != nil {
 		return r.home
@@ -79,7 +79,7 @@ func (r *relation) place() *node {
 	return r.key()
 }
 
-// rowset is what a query or FROM item gives.
+// rowset describes the result of a query or FROM item.
 type rowset struct {
 	columns []output
 	open    bool // there may be columns that are not listed, at any place
@@ -97,7 +97,7 @@ type item struct {
 	relations []*relation
 }
 
-// scope is what column names mean at one place of a statement.
+// scope resolves column names at one place of a statement.
 type scope struct {
 	items  []*item
 	parent *scope // of the enclosing query
@@ -123,7 +123,7 @@ func (s *scope) within(items ...*item) *scope {
 // reference is the column that a name stands for.
 type reference struct {
 	output
-	local bool // of this scope, not of an enclosing query
+	local bool // the column belongs to this scope, not to an enclosing query
 	item  int  // local: which item of the scope
 }
 

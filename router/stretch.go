@@ -10,8 +10,8 @@ import (
 // The analysis judges each cell by its shape, so only the places in the text differ. See docs/decisions/0066-a-plan-holds-for-a-shape.md.
 type stretcher struct {
 	*sqltext.List
-	starts []sqltext.Place // of the sample's items, in the sample
-	end    sqltext.Place   // of the last of them
+	starts []sqltext.Place // where each item begins in the sample
+	end    sqltext.Place   // where the last item ends
 	grown  sqltext.Place   // by how much the statement is longer
 	unfit  bool            // the sample's plan has a part that cannot be stretched
 }

@@ -81,7 +81,7 @@ type Template struct {
 	cached cached
 }
 
-// Habits are what sessions learn of a statement by running it.
+// Habits holds the facts that sessions learn by running a statement.
 type Habits struct {
 	Pace   Pace         // how long it usually takes
 	Strays atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
@@ -121,7 +121,7 @@ type Traits struct {
 	OIDs      bool // the answer may have OIDs, which differ between shards
 	Temporary bool // it uses temporary objects: it runs on the session's backend that has them, or its final step does
 	Single    bool // it uses single tables: it runs on the first shard, or the steps do that use them
-	Private   bool // it changes temporary objects only: no other session can notice, nor when it is committed
+	Private   bool // it changes temporary objects only: other sessions notice neither the change nor its commit
 	Block     bool // PostgreSQL runs it in a transaction block only, else it gives 25P01 (LOCK TABLE, DECLARE without HOLD)
 
 	Replica bool              // a replica gives the same answer as the primary
@@ -187,7 +187,7 @@ type Effects struct {
 	Notifies     bool             // it calls pg_notify, or a function with NOTIFY
 	Gives        []topology.Drawn // it gives values that a default would make unique: other shards are asked for them
 	Conflicts    []Finder         // INSERT … ON CONFLICT: the global indexes in which a new row may conflict with another one
-	PolicyValues []PolicyValue    // what its shards need for policies
+	PolicyValues []PolicyValue    // the values that the shards need to evaluate policies
 	Time         *TimeUse         // nil: it does not read the time of its transaction
 	Sets         bool             // its final step calls setval
 	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any

@@ -2,7 +2,7 @@ package router
 
 import "shardproxy/router/sqltext"
 
-// What statements are read from has a package of its own. These are the parts of it that callers of the router meet.
+// Package sqltext reads the text of statements. Callers of the router use these types of it.
 type (
 	// Error is a statement refused, with what a client needs to act on it.
 	Error = sqltext.Error

@@ -7,7 +7,7 @@ import (
 	"shardproxy/topology"
 )
 
-// Changed gives Refusal.Triggers for triggers that are new, or whose functions are. Other proxies may not know of them yet: then the function tells them.
+// Changed returns Refusal.Triggers for new triggers and changed functions. A rewritten function also reports to proxies with an older schema.
 func Changed(before, now *topology.Schema, env *Env) []string {
 	a := newAnalysis(nil, env, "", nil)
 	a.schema = now

@@ -38,7 +38,7 @@ func phaseOf(t *topology.Trigger) phase {
 type access struct {
 	statement *pg.Node
 	by        string            // the function
-	tables    []*topology.Table // those that a deferred statement writes, or that another statement reads
+	tables    []*topology.Table // the tables that a deferred statement writes, or that another statement reads
 	deferred  bool
 	counts    bool // see onlyCounts
 	phase     phase

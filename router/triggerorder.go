@@ -12,7 +12,7 @@ import (
 // PostgreSQL fires the triggers of an INSERT in the order of its rows. Where that order may matter to deferred statements,
 // the shards get one piece of the INSERT for each run of neighbouring rows, and the deferred statements run in the order of the pieces.
 
-// rowOrder is what the triggers of a statement ask of the order of its rows.
+// rowOrder says how the triggers of a statement depend on the order of its rows.
 type rowOrder struct {
 	matters bool // a deferred statement does more than to count
 	whole   bool // a trigger or foreign key would notice that a shard's rows come in several pieces

@@ -20,8 +20,8 @@ type triggerReader struct {
 	trigger  *topology.Trigger
 	row      *relation // NEW and OLD; nil for a trigger FOR EACH STATEMENT
 	deferred []*script.Stmt
-	wrote    []*topology.Table // by deferred statements
-	reads    []*topology.Table // by the statements that run on the trigger's shard
+	wrote    []*topology.Table // the tables that deferred statements write
+	reads    []*topology.Table // the tables that statements on the trigger's shard use
 	builds   bool              // a deferred statement so far is SQL that is put together at run time
 	sharded  bool              // it uses a sharded table
 	ordered  bool              // see rowOrder.matters
@@ -200,7 +200,7 @@ func (b *triggerReader) sendable(s *step) bool {
 
 // stays reports whether a statement does the same on the shard of the trigger's row as on one PostgreSQL.
 func (b *triggerReader) stays(p *placer) bool {
-	locks := strings.Contains(p.firstBy, "_advisory_") // of this user's rows, as far as one can know
+	locks := strings.Contains(p.firstBy, "_advisory_") // the lock is assumed to guard rows of this shard key
 	if b.of.Kind.OnFirstShard() {                      // the first shard has all that is not sharded
 		return p.refusal == nil && len(p.copies)+len(p.sharded)+len(p.t.Refusal.Unknown) == 0 && !p.parseOnly && !p.t.Traits.Temporary
 	}

@@ -26,7 +26,7 @@ type tryText struct {
 	wide      bool     // it has names beyond ASCII
 
 	of       string // the text that was analysed: prepared statements have no other
-	sql      string // what becomes of it
+	sql      string // the rewritten statement
 	inserted []Insertion
 }
 

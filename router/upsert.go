@@ -19,10 +19,10 @@ type Seek struct {
 	Moves []Text
 }
 
-// seeking is what a Template keeps for its Seek.
+// seeking holds the data that a Template keeps for its Seek.
 type seeking struct {
 	table   *topology.Table
-	columns []string // by which rows meet
+	columns []string // the columns on which rows conflict
 	cells   []int    // their places in a row of VALUES
 	key     int      // that of the shard key, -1 if the rows that are met cannot be moved beforehand
 }

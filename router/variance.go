@@ -2,7 +2,7 @@ package router
 
 import pg "github.com/pganalyze/pg_query_go/v6"
 
-// varianceKind tells the aggregates of variances apart.
+// varianceKind distinguishes the aggregates for variance and standard deviation.
 type varianceKind struct {
 	lost int  // degrees of freedom: 1 for a sample, 0 for a population
 	root bool // it is a standard deviation

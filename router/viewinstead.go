@@ -95,7 +95,7 @@ func (a *reader) insteadDefaults(view *topology.Table, given []int) {
 	}
 }
 
-// newValue tells what is known of a column of NEW that has one of some values.
+// newValue returns the known facts about a column of NEW that has one of some values.
 func (a *reader) newValue(c *topology.Column, values []*pg.Node, sc *scope) output {
 	t := topology.KeyTypeOf(c.Type)
 	if set, ok := a.constantList(values, t); ok && t != topology.KeyNone && !c.Fuzzy {
@@ -111,7 +111,7 @@ func (a *reader) newValue(c *topology.Column, values []*pg.Node, sc *scope) outp
 	return output{name: c.Name}
 }
 
-// assignedTo tells what is known of a column that gets the value of another one.
+// assignedTo returns the known facts about a column that gets the value of another column.
 func assignedTo(c *topology.Column, from output) output {
 	if from.node == nil || from.node.keyType != topology.KeyTypeOf(c.Type) || c.Length > 0 || c.Rounds || c.Fuzzy {
 		from.node = nil

@@ -8,7 +8,7 @@ import (
 	"shardproxy/topology"
 )
 
-// writeTarget is what an INSERT, UPDATE, DELETE or MERGE writes.
+// writeTarget is the table or view that an INSERT, UPDATE, DELETE or MERGE writes.
 type writeTarget struct {
 	*item                   // as the statement sees it
 	table   *topology.Table // nil if the proxy does not place the rows; then nothing has to be proven for them

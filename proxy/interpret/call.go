@@ -19,7 +19,7 @@ type call struct {
 	*script.Routine
 	title     string    // the routine in the context of an error
 	conflicts string    // Routine.Conflicts, or the session's setting
-	collation collation // of the arguments, which PostgreSQL gives all variables
+	collation collation // the collation of the arguments; PostgreSQL gives it to all variables
 	types     map[*script.Variable]*dataType
 
 	returns *dataType
@@ -33,13 +33,13 @@ type call struct {
 	count    int64       // ROW_COUNT
 	caught   *wire.Error // within a handler
 	attempts int         // how many blocks with handlers are open
-	turns    int         // of all loops
+	turns    int         // the iterations of all loops so far
 	snapshot bool        // see noteSnapshot
 
 	cache *cache // see known
 }
 
-// cache has what holds until the schema or a setting changes.
+// cache keeps results that are valid until the schema or a setting changes.
 type cache struct {
 	changes  int // Session.Changes when it was made
 	spelling *spelling

@@ -14,7 +14,7 @@ type dataType struct {
 	name      string // with its schema, without a modifier
 	declared  string // with its modifier
 	collation collation
-	oid       uint32 // of one of builtins
+	oid       uint32 // set only for a type in builtins
 	kind      typeKind
 	needs     needs
 	fields    []column  // of a row, and of a domain over one
@@ -270,7 +270,7 @@ func (c *call) typeNamed(name string) (*dataType, error) {
 	return t, nil
 }
 
-// typeOf makes a type of what the catalog says. sort is pg_type.typtype.
+// typeOf builds a type from its description in the catalog. sort is pg_type.typtype.
 func typeOf(name, sort string, parts []column) *dataType {
 	switch known := knownType(name, 0); {
 	case known != nil:

@@ -15,7 +15,7 @@ import (
 type fragment struct {
 	code  string
 	in    *scope
-	sets  []*variable // it may change these
+	sets  []*variable // the variables that the fragment may change
 	whole bool        // code is a statement of the routine, as it is written
 }
 
@@ -81,7 +81,7 @@ func (c *call) compute(f *fragment) error {
 
 // blockOf returns the body of the DO for a fragment. Each variable is declared in a block of its own. Within these, aliases rebuild the routine's scopes.
 func (c *call) blockOf(f *fragment) (string, error) {
-	if _, err := c.spelling(); err != nil { // it cannot be asked for after an error
+	if _, err := c.spelling(); err != nil { // no shard reports the settings after an error
 		return "", err
 	}
 	used := slices.Clone(f.sets)
@@ -194,7 +194,7 @@ func (c *call) isLocal(q *script.Query) bool {
 	return local
 }
 
-// takesWhole reports whether a fragment can have a whole statement, and notes what that sets. labels are those of the fragment's loops around the statement.
+// takesWhole reports whether a fragment can run a whole statement, and notes its targets in f. labels name the fragment's loops around the statement.
 // A RAISE stays out of a loop, so that its notice comes at once.
 func (c *call) takesWhole(f *fragment, s *script.Stmt, labels []string) bool {
 	body := s.Body

@@ -11,11 +11,11 @@ import (
 // styles are the parameters that decide how a text is read.
 var styles = []string{"datestyle", "intervalstyle", "lc_monetary"}
 
-// parameters are those that call.setting knows.
+// parameters lists the settings that call.setting can read.
 var parameters = append(strings.Fields(`extra_float_digits array_nulls client_encoding standard_conforming_strings
 	plpgsql.variable_conflict plpgsql.check_asserts plpgsql.extra_errors plpgsql.extra_warnings`), styles...)
 
-// spelling has what the texts of values depend on. A new one begins when the schema or a setting may have changed.
+// spelling holds the state on which the text form of values depends. It is replaced when the schema or a setting may have changed.
 type spelling struct {
 	settings map[string]string
 	objects  map[objectName]object

@@ -13,8 +13,8 @@ import (
 // Extension is an ALTER TABLE that adds columns to a reference table (Change.Extends). Every shard runs it. Where a new column has other
 // values on each shard, for example because of now(), the others then get the values of the first one: see Align.
 type Extension struct {
-	Table  *topology.Table // as it was before
-	Shards bool            // with the new columns it is a sharded table, by the rules
+	Table  *topology.Table // the table before the statement
+	Shards bool            // the rules for shard keys shard the table once it has the new columns
 	varies []string        // columns to which the text gives values that may differ
 }
 

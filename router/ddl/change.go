@@ -23,9 +23,9 @@ type Change struct {
 	Columns   []string           // these columns
 	Owner     bool               // it changes the owner
 	Retypes   bool               // among the columns is the shard key, whose values keep their hash
-	Rewrites  bool               // it computes new values for a column that is there
+	Rewrites  bool               // the statement computes new values for an existing column
 	Unfences  []*topology.Table  // tables whose fence triggers would be in the way
-	Joins     *topology.Table    // it becomes a partition or inherits, and was in no family
+	Joins     *topology.Table    // a table outside of any family that becomes a partition or inherits
 	Extends   *Extension         // new columns of a reference table
 	Renumbers *NewNumbers        // new columns with sequences in a sharded table
 	Times     *TimeDefaults      // defaults that would differ between shards
@@ -71,7 +71,7 @@ func (c *Change) Rewritten() bool {
 
 // PlacementComment is a new mark of a table (see topology.PlacementCommentOf), "" if it needs none any more.
 type PlacementComment struct {
-	Table topology.TableName // as it is called behind the statement
+	Table topology.TableName // the name after the statement has run
 	Text  string
 }
 
@@ -85,7 +85,7 @@ type Validated struct {
 
 // NewNumbers are new columns of a sharded table that have a sequence: serial and identity. Each shard numbers its rows from the start.
 type NewNumbers struct {
-	Table   *topology.Table // as it was before
+	Table   *topology.Table // the table before the statement
 	Columns []string
 }
 

@@ -12,7 +12,7 @@ import (
 // Filling is how CREATE TABLE AS and SELECT INTO are run (Change.Filling): the table is made without rows, and then filled by an INSERT,
 // which is planned when the table has its placement.
 type Filling struct {
-	Table       topology.TableName // as the statement has it: without a schema, perhaps
+	Table       topology.TableName // the name as written, perhaps without a schema
 	Create      string
 	Insert      string // "": WITH NO DATA
 	IfNotExists bool   // Create fails all the same

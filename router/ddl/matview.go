@@ -37,7 +37,7 @@ func (p *Planner) ComputeView(s *pg.CreateTableAsStmt) bool {
 	taken := func(suffix string) bool {
 		return p.schema.Tables[topology.TableName{Schema: topology.IndexSchema, Name: base + suffix}] != nil
 	}
-	for taken(topology.QuerySuffix) || taken(topology.RowsSuffix) { // by one that had the name before
+	for taken(topology.QuerySuffix) || taken(topology.RowsSuffix) { // an earlier view had the same name
 		base += "~"
 	}
 	query, rows := topology.TableName{Schema: topology.IndexSchema, Name: base + topology.QuerySuffix},

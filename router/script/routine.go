@@ -19,7 +19,7 @@ type Routine struct {
 	Params    []Param
 	Returns   string // a type; Record if the OUT parameters are the result
 	SetOf     bool
-	Procedure bool // or DO
+	Procedure bool // also true for DO
 	Strict    bool
 	ReadOnly  bool // STABLE or IMMUTABLE
 	Definer   bool
@@ -28,7 +28,7 @@ type Routine struct {
 	InSQL     bool
 	Collates  bool   // as Query.Collates, for any of its queries
 	Conflicts string // what a name of both a column and a variable means: "error", "use_column" or "use_variable"; "": as the session says
-	Source    string // of Body
+	Source    string // the text of Body
 	Body      []*Stmt
 	Unreached string // PL/pgSQL: a body that has this one behind a RETURN, so that a shard only compiles it
 }

@@ -76,7 +76,7 @@ func hashDigits(kt topology.KeyType, digits string, negative bool, use Use) (top
 	return n.hash(kt, use)
 }
 
-// HashInput is the hash of what the input function of the key's type makes of value.
+// HashInput reads value as the input function of the key's type does, and hashes the result.
 func HashInput(kt topology.KeyType, value []byte, use Use) (topology.KeyHash, State) {
 	switch kt {
 	case topology.KeyInt:

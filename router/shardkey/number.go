@@ -101,7 +101,7 @@ func (n number) rounded(scale int) number {
 	return n.trimmed()
 }
 
-// text is what numeric_out writes.
+// text formats the number as numeric_out does.
 func (n number) text() []byte {
 	if n.word != "" {
 		return []byte(n.word)

@@ -17,7 +17,7 @@ const runCounted = 2
 // side and ours together.
 const maxTotal = 2_000_000
 
-// maxTokensCeiling is the greatest limit of tokens that hold each other: the parser's C stack was measured to hold as many.
+// MaxTokensCeiling is the highest limit for the nesting of tokens: the parser's C stack was measured to hold as many.
 const MaxTokensCeiling = 2_500 // 10,000 is protobuf's own limit of nesting; a token takes up to four
 
 // caseTokens is what one CASE counts: it takes four levels of protobuf messages, an operator two.
@@ -56,7 +56,7 @@ type bracket struct {
 type guardian struct {
 	Lexer
 	max    int
-	open   int // what the open levels count, without what is closed in them
+	open   int // the sum of the open levels, without the closed brackets in them
 	parens int // how many "(" end the tokens so far
 	levels []bracket
 }

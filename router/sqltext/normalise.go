@@ -84,7 +84,7 @@ func (sc *Scratch) noteNow(sql string) {
 // KeyWithLiterals returns the key for a plan that holds for this very text only. It is valid as long as Key.
 func (sc *Scratch) KeyWithLiterals(sql string) []byte { return append(append(sc.Key, 0), sql...) }
 
-// keyHead is the length of what stands before the statement in a key: the numbers of its env and schema.
+// keyHead is the length of a key's prefix: the numbers of its env and schema.
 const keyHead = 16
 
 // room gives a slice that holds the key of any statement of size bytes, with eight bytes to spare.
@@ -183,7 +183,7 @@ func (n *normaliser) last(sc *Scratch) bool {
 	return tok == TokEnd
 }
 
-// collect notes the literals of what is left of the text.
+// collect notes the literals in the rest of the text.
 func (n *normaliser) collect(sc *Scratch) {
 	for tok := n.Next(); tok != TokEnd; tok = n.Next() {
 		n.note(sc, tok)
