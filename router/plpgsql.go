@@ -57,7 +57,7 @@ func (r *routine) plpgsql(s *pg.CreateFunctionStmt) {
 		r.unseen, r.values, r.steps = b.opaque, nil, nil
 	}
 	for name, count := range r.variables {
-		if d, ok := r.declared[name]; ok && (count > 1 || d.aliasOf != nil) { // loops and cursors declare variables too
+		if _, ok := r.declared[name]; ok && count > 1 { // loops and cursors declare variables too
 			r.declare(name, declaration{})
 		}
 	}
@@ -97,6 +97,7 @@ func (b *stepBuilder) declaration(block *script.Stmt, v *script.Variable) {
 	}
 	switch {
 	case v.AliasFor != nil:
+		b.variables[v.Name]++
 		b.visible = append(b.visible, binding{block.Label, v.Name, b.resolve(v.AliasFor)})
 		return
 	case v.Cursor != nil:

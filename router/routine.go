@@ -25,7 +25,7 @@ type routine struct {
 	sets      bool           // it has a SET for another setting than the search path
 	trigger   bool           // it is the function of triggers
 	event     string         // see readTrigger
-	variables map[string]int // how many of its variables have each name
+	variables map[string]int // how many variables and aliases have each name
 	path      []string       // its own search path
 	paths     bool           // the routine sets search_path
 	values    []step         // set variables where they are declared

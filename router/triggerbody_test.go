@@ -63,3 +63,13 @@ func TestVariableConflicts(t *testing.T) {
 		}
 	}
 }
+
+// TestAliasInDeferredStatement: the proxy knows no variables of the trigger, so the shard must report the value of an alias.
+func TestAliasInDeferredStatement(t *testing.T) {
+	a, table := withTrigger(t, "DECLARE n ALIAS FOR NEW; BEGIN DELETE FROM countries WHERE code = n.title; RETURN NEW; END")
+	trigger := &table.Fires[0]
+	a.triggering().fireOne(table, trigger, a.schema.Routine(trigger.Function))
+	if len(a.deferred) != 1 || !strings.Contains(a.deferred[0], "code = (%L::%s)") || !strings.Contains(a.deferred[0], typed("n.title")) {
+		t.Errorf("the function becomes %q (refusal: %v), want the value of n.title in its deferred statement", a.deferred, a.refusal)
+	}
+}
