@@ -273,7 +273,7 @@ func (a *copyReader) copyAnchor(s *pg.CopyStmt, table *topology.Table) *anchor {
 	}
 	found := &anchor{std: a.env.StdStrings, cut: cutAll}
 	found.hash = a.schema.HashSQL(table, identifier(table.Name)+"."+identifier(table.KeyColumn()))
-	found.after = "(SELECT " + list + " FROM ONLY " + identifier(table.Schema) + "." + identifier(table.Name) + " WHERE "
+	found.after = "(SELECT " + list + " FROM ONLY " + table.SQL() + " WHERE "
 	found.tail = ")"
 	t := tokens{Lexer: sqltext.Lexer{SQL: a.sql, StdStrings: true}, number: -1}
 	if t.advance(); !t.copied(found) {

@@ -403,7 +403,7 @@ func (a *numbering) sequenceNamed(text string) string {
 	for _, schema := range schemas {
 		name := topology.TableName{Schema: schema, Name: parts[len(parts)-1]}
 		if t, ok := a.schema.Tables[name]; ok && t.Kind == topology.Other {
-			return identifier(name.Schema) + "." + identifier(name.Name)
+			return name.SQL()
 		}
 	}
 	a.unknown(&pg.RangeVar{Schemaname: strings.Join(parts[:len(parts)-1], ""), Relname: parts[len(parts)-1]})

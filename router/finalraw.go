@@ -33,23 +33,15 @@ func (b *finalStepper) overFewest(computed map[string]*pg.Node) *pg.SelectStmt {
 		final, before := b.overColumns(computed), len(computed)
 		travels := map[string]bool{}
 		for _, n := range b.collected {
-			travels[lastField(n)] = true
+			travels[columnOf(n)] = true
 		}
 		maps.DeleteFunc(computed, func(_ string, n *pg.Node) bool {
-			return sqltree.Contains(n, func(n *pg.Node) bool { return n.GetColumnRef() != nil && travels[lastField(n)] })
+			return sqltree.Contains(n, func(n *pg.Node) bool { return n.GetColumnRef() != nil && travels[columnOf(n)] })
 		})
 		if len(computed) == before {
 			return final
 		}
 	}
-}
-
-// lastField is the name of a column without that of its table; "" for all else.
-func lastField(n *pg.Node) string {
-	if fields := n.GetColumnRef().GetFields(); len(fields) > 0 {
-		return fields[len(fields)-1].GetString_().GetSval()
-	}
-	return ""
 }
 
 // overColumns returns the statement over the columns of the fragment, which it collects. The shards evaluate the expressions of computed.

@@ -121,7 +121,7 @@ func (w *narrower) restricted(columns []*node, seen map[*node]bool) *pg.SelectSt
 			list[i] += ` COLLATE "default"`
 		}
 	}
-	s := selectOf("SELECT " + strings.Join(list, ", ") + " FROM " + identifier(r.table.Schema) + "." + identifier(r.table.Name))
+	s := selectOf("SELECT " + strings.Join(list, ", ") + " FROM " + r.table.SQL())
 	s.WhereClause = conjunction(where)
 	return s
 }

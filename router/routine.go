@@ -119,7 +119,9 @@ func readTrigger(definition, event string) *routine {
 		r.unseen = `its search_path has "$user"`
 	case language == "sql" && s.SqlBody != nil:
 		r.path, r.paths = nil, true // all names in it have their schema
-		r.atomic(s.SqlBody)
+		for _, n := range script.Atomic(s.SqlBody) {
+			r.steps = append(r.steps, step{queries: []*pg.Node{n}})
+		}
 	case language == "sql":
 		r.sql(body)
 	case language == "plpgsql":
@@ -160,20 +162,6 @@ func (r *routine) sql(body string) {
 	}
 	for _, s := range tree.Stmts {
 		r.steps = append(r.steps, step{queries: []*pg.Node{s.Stmt}, ordered: len(tree.Stmts) == 1 && !r.returns.GetSetof()})
-	}
-}
-
-// atomic reads the body of BEGIN ATOMIC … END, or of RETURN.
-func (r *routine) atomic(body *pg.Node) {
-	switch v := body.GetNode().(type) {
-	case *pg.Node_List:
-		for _, n := range v.List.Items {
-			r.atomic(n)
-		}
-	case *pg.Node_ReturnStmt:
-		r.steps = append(r.steps, step{queries: []*pg.Node{sqltree.Selecting(v.ReturnStmt.Returnval)}})
-	default:
-		r.steps = append(r.steps, step{queries: []*pg.Node{body}})
 	}
 }
 

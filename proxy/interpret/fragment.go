@@ -225,9 +225,6 @@ func (c *call) takesWhole(f *fragment, s *script.Stmt, labels []string) bool {
 
 // fitsFragment is isLocal, for the values that the variables have now.
 func (c *call) fitsFragment(q *script.Query, in *scope) bool {
-	if q == nil {
-		return true
-	}
 	pseudo := func(ref script.Ref) bool {
 		v, rest := in.find(ref.Names)
 		if v == nil {

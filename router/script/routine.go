@@ -91,7 +91,13 @@ func Read(n *pg.Node) (*Routine, error) {
 		r.Body = []*Stmt{p.body()}
 	case "sql":
 		r.InSQL, r.Conflicts = true, "use_column"
-		p.atomic(s.GetSqlBody())
+		for _, n := range Atomic(s.GetSqlBody()) {
+			sql, ok := sqltree.Deparse(n)
+			if !ok {
+				p.refuse(unreadable)
+			}
+			r.Body = append(r.Body, &Stmt{Verb: SQL, Query: p.query(sql)})
+		}
 		for _, span := range sqltext.Split(body, true, nil) {
 			r.Body = append(r.Body, &Stmt{Verb: SQL, Query: p.query(body[span.Start:span.End])})
 		}
@@ -138,22 +144,17 @@ func (r *Routine) readHead(s *pg.CreateFunctionStmt) error {
 	return nil
 }
 
-// atomic reads the body of BEGIN ATOMIC … END, or of RETURN.
-func (p *parser) atomic(n *pg.Node) {
-	if n.GetNode() == nil || n.GetList() != nil {
-		for _, item := range n.GetList().GetItems() {
-			p.atomic(item)
-		}
-		return
-	}
+// Atomic returns the statements of a body in SQL that is BEGIN ATOMIC … END, or RETURN.
+func Atomic(n *pg.Node) (list []*pg.Node) {
 	if s := n.GetReturnStmt(); s != nil {
-		n = sqltree.Selecting(s.Returnval)
+		return []*pg.Node{sqltree.Selecting(s.Returnval)}
+	} else if n.GetNode() != nil && n.GetList() == nil {
+		return []*pg.Node{n}
 	}
-	sql, ok := sqltree.Deparse(n)
-	if !ok {
-		p.refuse(unreadable)
+	for _, item := range n.GetList().GetItems() {
+		list = append(list, Atomic(item)...)
 	}
-	p.routine.Body = append(p.routine.Body, &Stmt{Verb: SQL, Query: p.query(sql)})
+	return list
 }
 
 // TypeName gives each of PostgreSQL's types without a modifier one name. It returns "" for a text that names no type.
