@@ -94,7 +94,7 @@ func pullsOf(f *Gather) string {
 	return strings.Join(list, "\n")
 }
 
-// finishTypes are the types of columns: a client is told all else as a shard describes the statement itself.
+// finishTypes are the types of columns: a client gets all else as a shard describes the statement itself.
 func finishTypes(columns []string) (types []string) {
 	for _, c := range columns {
 		fields := strings.Fields(c)

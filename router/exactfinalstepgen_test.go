@@ -54,7 +54,7 @@ func finishSnapshot(t *testing.T, snap *topology.Snapshot) *topology.Snapshot {
 }
 
 // fact is a value of a column of facts. Floats are multiples of 1/4, whose sums are the same in any order, and numbers that
-// are equal are written alike: which of them a group shows is nobody's to say.
+// are equal are written the same way: a group may show any of them.
 func fact(column string, i int, rng *rand.Rand) string {
 	pick := func(list ...string) string { return list[rng.IntN(len(list))] }
 	switch column {
@@ -343,7 +343,7 @@ func (g *finishGenerator) rows() string {
 	distinct := g.pick("", "", "DISTINCT ")
 	from := g.from()
 	switch {
-	case distinct == "" && g.chance(20): // rows that are told apart by a hidden column
+	case distinct == "" && g.chance(20): // rows that differ only in a hidden column
 		return "SELECT " + strings.Join(targets, ", ") + " FROM " + strings.Replace(from, "CROSS JOIN countries w", "", 1) + " ORDER BY " + g.scalar() + g.pick("", " DESC", " NULLS FIRST", " USING <") +
 			", f.user_id, f.id" + g.pick("", ", w.id") + g.limit()
 	case distinct == "" && g.chance(15):

@@ -22,7 +22,7 @@ var (
 // copiesOfRow is a query whose FROM repeats a row by the count in a column. The planner expects 10 rows of unnest, but 1,000 of generate_series. With
 // those it would compile the final step (JIT), which takes several times as long as all the rest for 20,000 rows.
 const copiesOfRow = "SELECT FROM LATERAL (SELECT pg_catalog.unnest(pg_catalog.array_fill(true, ARRAY[" +
-	rowsAlias + "." + columnMark + "::pg_catalog.int4])) AS " +
+	rowsAlias + "." + columnAlias + "::pg_catalog.int4])) AS " +
 	ownPrefix + "copy) AS " + ownPrefix + "copies"
 
 // countValues makes pull give equal rows once, with their count, and final repeat them. It does so for a statement with an ordered-set or
@@ -50,7 +50,7 @@ func (b *finalStepper) countValues(pull, final *pg.SelectStmt) bool {
 	}
 	count := len(b.collected) + 1
 	pull.GroupClause = append(positions(numbers), texts...)
-	pull.TargetList = append(pull.TargetList, pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(columnMark, count), exprOf("pg_catalog.count(*)"), 0))
+	pull.TargetList = append(pull.TargetList, pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(columnAlias, count), exprOf("pg_catalog.count(*)"), 0))
 	final.FromClause = append(final.FromClause, selectOf(fmt.Sprintf(copiesOfRow, count)).FromClause...)
 	return true
 }

@@ -144,7 +144,7 @@ func (b *finalStepper) key(n *pg.Node) string {
 func (b *finalStepper) column(n *pg.Node) *pg.Node { return collectedColumn(b.add(n)) }
 
 func collectedColumn(i int) *pg.Node {
-	return exprOf(rowsAlias+"."+columnMark, i+1)
+	return exprOf(rowsAlias+"."+columnAlias, i+1)
 }
 
 func (b *finalStepper) add(n *pg.Node) int {
@@ -163,7 +163,7 @@ func (b *finalStepper) pull() *pg.SelectStmt {
 	s := proto.Clone(b.s).(*pg.SelectStmt)
 	s.TargetList = make([]*pg.Node, len(b.collected))
 	for i, n := range b.collected {
-		s.TargetList[i] = pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(columnMark, i+1), proto.Clone(n).(*pg.Node), 0)
+		s.TargetList[i] = pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(columnAlias, i+1), proto.Clone(n).(*pg.Node), 0)
 	}
 	s.DistinctClause, s.GroupClause, s.HavingClause, s.WindowClause, s.SortClause = nil, nil, nil, nil, nil
 	s.LimitCount, s.LimitOffset, s.LimitOption, s.GroupDistinct = nil, nil, pg.LimitOption_LIMIT_OPTION_DEFAULT, false
@@ -222,7 +222,7 @@ func (b *finalStepper) guard(s *pg.SelectStmt, at *spot, number int) {
 			return n, false
 		}
 		found = true
-		join := selectOf("SELECT FROM t" + joinNothing + fmt.Sprintf(ownedMark, number)).FromClause[0]
+		join := selectOf("SELECT FROM t" + joinNothing + fmt.Sprintf(ownedPlaceholder, number)).FromClause[0]
 		join.GetJoinExpr().Larg = n
 		return join, true
 	})
@@ -277,15 +277,15 @@ func (b *finalStepper) rows() (*Gather, string) {
 	if picks {
 		f.hidden++
 		pull.TargetList = append(pull.TargetList,
-			pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(hiddenColumn, f.hidden), exprOf("'"+shardMark+"'::pg_catalog.text"), 0))
+			pg.MakeResTargetNodeWithNameAndVal(fmt.Sprintf(hiddenColumn, f.hidden), exprOf("'"+shardPlaceholder+"'::pg_catalog.text"), 0))
 	}
 	finish, why := b.texts(f, pull, final)
 	if finish == nil || !picks {
 		return finish, why
 	}
-	final.TargetList = append(final.TargetList, selectOf("SELECT "+rowsAlias+"."+fmt.Sprintf(hiddenColumn, f.hidden)+" AS "+shardMark).TargetList...)
+	final.TargetList = append(final.TargetList, selectOf("SELECT "+rowsAlias+"."+fmt.Sprintf(hiddenColumn, f.hidden)+" AS "+shardPlaceholder).TargetList...)
 	f.pickParams, f.source, f.Waits = finish.Params, b.source, !skipsLocked(b.s)
-	f.pick = "SELECT p." + shardMark + " FROM (" + b.text(final) + ") AS p" // the order may be that of a column by its name
+	f.pick = "SELECT p." + shardPlaceholder + " FROM (" + b.text(final) + ") AS p" // the order may be that of a column by its name
 	return finish, b.why
 }
 

@@ -162,7 +162,7 @@ type Scan struct {
 
 	pull     string
 	before   string   // the statement up to its condition, if pull has that as the client wrote it
-	owned    string   // the same, with ownedMarks in the places of conditions on the rows that count
+	owned    string   // the same, with ownedPlaceholders in the places of conditions on the rows that count
 	hashes   []string // SQL of a row's key hash at each of them
 	moving   *Error   // set where the text has no place for such a condition: why
 	hidden   int      // how many columns of the fragment, the last, are only there for the order
@@ -257,20 +257,20 @@ func (in *Scan) Fragment(foreign []topology.KeyRange) (string, *Error) {
 	if in.moving != nil {
 		return "", in.moving
 	}
-	marks := make([]string, 0, 2*len(in.hashes))
+	replacements := make([]string, 0, 2*len(in.hashes))
 	for i, hash := range in.hashes {
 		condition := append(make([]byte, 0, 128+42*len(foreign)), '(')
 		condition = append(topology.AppendInRanges(condition, hash, foreign), ") IS NOT TRUE"...) // a NULL key belongs to no other shard
-		marks = append(marks, fmt.Sprintf(ownedMark, i), string(condition))
+		replacements = append(replacements, fmt.Sprintf(ownedPlaceholder, i), string(condition))
 	}
-	return strings.NewReplacer(marks...).Replace(in.owned), nil
+	return strings.NewReplacer(replacements...).Replace(in.owned), nil
 }
 
 // Text returns the text for a shard. same reports whether it is the same for every shard and map. See Fragment for foreign.
 func (in *Scan) Text(shard topology.ShardID, foreign []topology.KeyRange) (text Text, same bool, refused *Error) {
 	sql, refused := in.Fragment(foreign)
 	if in.pick != "" {
-		sql = strings.Replace(sql, shardMark, strconv.Itoa(int(shard)), 1)
+		sql = strings.Replace(sql, shardPlaceholder, strconv.Itoa(int(shard)), 1)
 	}
 	return Text{SQL: sql, Params: in.Params}, len(foreign) == 0 && in.pick == "", refused
 }

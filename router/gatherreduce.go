@@ -74,7 +74,7 @@ func (f *gatherFrom) standIn(rows *pg.SelectStmt, width int, tables []*fromTable
 	first := tables[0]
 	names := make([]*pg.Node, width)
 	for i := range names {
-		names[i] = pg.MakeStrNode(fmt.Sprintf(columnMark, i+1))
+		names[i] = pg.MakeStrNode(fmt.Sprintf(columnAlias, i+1))
 	}
 	for _, t := range tables {
 		query, alias := selectOf("SELECT"), &pg.Alias{Aliasname: t.name}
@@ -85,7 +85,7 @@ func (f *gatherFrom) standIn(rows *pg.SelectStmt, width int, tables []*fromTable
 				names[i] = pg.MakeStrNode(c.name())
 			default:
 				query.TargetList = append(query.TargetList,
-					pg.MakeResTargetNodeWithNameAndVal(c.name(), exprOf("%s."+columnMark, identifier(first.name), i+1), 0))
+					pg.MakeResTargetNodeWithNameAndVal(c.name(), exprOf("%s."+columnAlias, identifier(first.name), i+1), 0))
 			}
 		}
 		if t == first {

@@ -9,7 +9,7 @@ import (
 	"shardproxy/router/sqltree"
 )
 
-// part marks the analysis of a query that stands inside a statement and is read as a statement by itself.
+// part belongs to the analysis of a query that stands inside a statement and is read as a statement by itself.
 type part struct {
 	source  int             // its number in the final step
 	outputs map[string]bool // the names that it gives to columns

@@ -224,24 +224,24 @@ func (a *placer) varies(n *pg.Node) bool {
 
 // hashQuery is a query for the hashes of values, as the place of an entry has them.
 type hashQuery struct {
-	sql      string  // with a literalMark for each literal
+	sql      string  // with a literalPlaceholder for each literal
 	literals []int32 // their numbers in the statement
 	params   []int   // the number (0-based) that each parameter has in the statement
 	many     bool
 }
 
-const literalMark = ownPrefix + "l%d_"
+const literalPlaceholder = ownPrefix + "l%d_"
 
-// withLiterals replaces the literalMarks in a text by these literals of the statement.
+// withLiterals replaces the literalPlaceholders in a text by these literals of the statement.
 func withLiterals(sql string, literals []int32, a *Args) string {
 	if len(literals) == 0 {
 		return sql
 	}
-	var marks []string
+	var replacements []string
 	for _, i := range literals {
-		marks = append(marks, fmt.Sprintf(literalMark, i), a.SQL[a.Literals[i].Start:a.Literals[i].End])
+		replacements = append(replacements, fmt.Sprintf(literalPlaceholder, i), a.SQL[a.Literals[i].Start:a.Literals[i].End])
 	}
-	return strings.NewReplacer(marks...).Replace(sql)
+	return strings.NewReplacer(replacements...).Replace(sql)
 }
 
 // newHashQuery makes the query for some values. null is SQL for a NULL of the type and collation that the index has.
@@ -260,7 +260,7 @@ func (a *placer) newHashQuery(null string, values []*pg.Node, array bool) *hashQ
 			}
 			i, _, _ := a.literalAt(n.GetAConst().Location)
 			q.literals = append(q.literals, i)
-			return exprOf(literalMark, i), true
+			return exprOf(literalPlaceholder, i), true
 		}))
 	}
 	s := selectOf(fmt.Sprintf("SELECT pg_catalog.hash_record_extended(ROW(v), 8816678312871386365), "+

@@ -93,7 +93,7 @@ func (a *placer) mergeUnion(reach []map[*node]bool) *Merge {
 			return nil
 		}
 		for k := len(of.Alias.Colnames); k < i; k++ {
-			of.Alias.Colnames = append(of.Alias.Colnames, pg.MakeStrNode(fmt.Sprintf(columnMark, k+1)))
+			of.Alias.Colnames = append(of.Alias.Colnames, pg.MakeStrNode(fmt.Sprintf(columnAlias, k+1)))
 		}
 		n.GetSortBy().Node = collectedColumn(i - 1)
 	}

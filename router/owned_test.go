@@ -82,7 +82,7 @@ func owned(t *testing.T, r *Router, snap *topology.Snapshot, env *Env, sql strin
 			if refused != nil {
 				return "refused: " + refused.Message
 			}
-			pulls = append(pulls, marked(pull))
+			pulls = append(pulls, abbreviated(pull))
 		}
 		return strings.Join(pulls, "\n")
 	}
@@ -93,11 +93,11 @@ func owned(t *testing.T, r *Router, snap *topology.Snapshot, env *Env, sql strin
 	if o.SQL == sql {
 		return "the same"
 	}
-	return marked(o.SQL)
+	return abbreviated(o.SQL)
 }
 
-// marked puts short marks in the place of the conditions on testForeign.
-func marked(got string) string {
+// abbreviated puts short texts in the place of the conditions on testForeign.
+func abbreviated(got string) string {
 	for _, kt := range []topology.KeyType{topology.KeyInt, topology.KeyText, topology.KeyUUID} {
 		head, tail, _ := strings.Cut(kt.HashSQL("\x00"), "\x00")
 		condition := string(topology.AppendInRanges(nil, head+"\x00"+tail, testForeign))

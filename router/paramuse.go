@@ -60,7 +60,7 @@ func (a *constantReader) comparedWith(param, column *pg.Node, sc *scope) {
 	}
 }
 
-// noteMixedParams marks the keys in t that are parameters with several possible types.
+// noteMixedParams flags the keys in t that are parameters with several possible types.
 func (a *constantReader) noteMixedParams(t *Template) {
 	if len(a.params) == 0 {
 		return

@@ -160,14 +160,14 @@ func (g *grouper) aggregate(n *pg.Node) *pg.Node {
 		return replaced(exprOf("COALESCE(pg_catalog.sum($1), 0)::pg_catalog.int8"), g.column(n))
 	case "sum":
 		i := g.add(n)
-		return replaced(exprOf("pg_catalog.sum($1)::"+typeMark, g.source, i+1), collectedColumn(i))
+		return replaced(exprOf("pg_catalog.sum($1)::"+typePlaceholder, g.source, i+1), collectedColumn(i))
 	case "avg":
 		if g.a.isVolatile(n) {
 			g.refuse("its sum and its count would be of different values")
 		}
 		sum, count := g.add(renamed(n, "sum")), g.add(renamed(n, "count"))
 		g.in.averages = append(g.in.averages, summed{column: sum})
-		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averageMark, g.source, sum+1),
+		return replaced(exprOf("pg_catalog.sum($1) OPERATOR(pg_catalog./) pg_catalog.sum($2)::"+averagePlaceholder, g.source, sum+1),
 			collectedColumn(sum), collectedColumn(count))
 	case "min", "max", "bool_and", "bool_or", "every", "bit_and", "bit_or", "bit_xor":
 		return replaced(exprOf("pg_catalog.%s($1)", name), g.column(n))

@@ -151,7 +151,7 @@ func (p *pickedRows) leaks(n *pg.Node) bool {
 	return leaks || slices.ContainsFunc((*withOf(n)).GetCtes(), func(n *pg.Node) bool { return uses[n.GetCommonTableExpr().Ctename] > 1 })
 }
 
-// These casts do nothing. They mark a system column whose use is exact on several shards, for the analysis of the rewritten texts.
+// These casts do nothing. They flag a system column whose use is exact on several shards, for the analysis of the rewritten texts.
 const (
 	checkedTid = "::pg_catalog.tid::pg_catalog.tid"
 	checkedXid = "::pg_catalog.xid::pg_catalog.xid"

@@ -15,18 +15,18 @@ import (
 // Text is SQL that the proxy has written for a statement. Its parameters are some of the statement's, and behind them arrays:
 // one for each column of each source.
 type Text struct {
-	SQL     string // with marks where the rows of sources stand
+	SQL     string // with placeholders where the rows of sources stand
 	Params  []int  // the number (0-based) that each parameter has in the statement
 	Sources []int  // the scans or subplans whose rows it reads, in the order of their arrays
 
 	reads   []sourceRef
 	tables  map[int]string // of the sources that are not among Sources: see InTable
-	replans bool           // it may need marks of its own when it is planned
+	replans bool           // it may need placeholders of its own when it is planned
 }
 
 // sourceRef is one place in a Text that reads the rows of a source.
 type sourceRef struct {
-	number int // the number in its marks
+	number int // the number in its placeholders
 	source int
 	hidden int // how many columns, the last, are only there for the order
 }
@@ -40,19 +40,19 @@ type Column struct {
 	Raw       bool   // its array is one of bytea, not of text
 }
 
-// Marks in the texts of operators. A statement that has one of them itself gets no such texts. Those of a Text have the number of a
-// source, and that of a column from 1.
+// Aliases and placeholders in the texts of operators. A statement that contains ownPrefix itself gets no such texts.
+// In a Text, they carry the number of a source, and the number of a column counted from 1.
 const (
-	ownPrefix    = "shardproxy_"
-	rowsAlias    = ownPrefix + "rows" // the rows of a source
-	sourceMark   = ownPrefix + "source%d_"
-	targetsMark  = ownPrefix + "targets%d_"
-	ownedMark    = ownPrefix + "owned%d_"
-	columnMark   = ownPrefix + "c%d_"
-	hiddenColumn = ownPrefix + "h%d_"
-	typeMark     = ownPrefix + "s%d_t%d_" // the type of a column
-	shardMark    = ownPrefix + "shard"    // in a fragment: the number of the shard
-	averageMark  = ownPrefix + "s%d_a%d_" // the type by which the sum of that column is divided
+	ownPrefix          = "shardproxy_"
+	rowsAlias          = ownPrefix + "rows" // the rows of a source
+	sourceMark         = ownPrefix + "source%d_"
+	targetsMark        = ownPrefix + "targets%d_"
+	ownedPlaceholder   = ownPrefix + "owned%d_"
+	columnAlias        = ownPrefix + "c%d_"
+	hiddenColumn       = ownPrefix + "h%d_"
+	typePlaceholder    = ownPrefix + "s%d_t%d_" // the type of a column
+	shardPlaceholder   = ownPrefix + "shard"    // in a fragment: the number of the shard
+	averagePlaceholder = ownPrefix + "s%d_a%d_" // the type by which the sum of that column is divided
 )
 
 // Fill returns the SQL for sources with these columns. array writes the arrays, which it counts from 0; if it is nil, they are parameters.
@@ -63,18 +63,19 @@ func (t *Text) Fill(columns [][]Column, array func(i int) string) string {
 	if array == nil {
 		array = func(i int) string { return "$" + strconv.Itoa(len(t.Params)+i+1) }
 	}
-	var marks []string
+	var replacements []string
 	for _, ref := range t.reads {
 		first := 0
 		for i := 0; i < len(t.Sources) && t.Sources[i] != ref.source; i++ {
 			first += len(columns[t.Sources[i]])
 		}
-		marks = append(marks, sourceMarks(ref, columns[ref.source], t.tables[ref.source], func(k int) string { return array(first + k) })...)
+		replacements = append(replacements,
+			sourceReplacements(ref, columns[ref.source], t.tables[ref.source], func(k int) string { return array(first + k) })...)
 	}
-	for i := 1; i < len(marks) && t.replans; i += 2 {
-		marks[i] = strings.ReplaceAll(marks[i], "pg_catalog.bpchar", "bpchar") // it would be written anew as char, which is char(1)
+	for i := 1; i < len(replacements) && t.replans; i += 2 {
+		replacements[i] = strings.ReplaceAll(replacements[i], "pg_catalog.bpchar", "bpchar") // it would be written anew as char, which is char(1)
 	}
-	sql := strings.NewReplacer(marks...).Replace(t.SQL)
+	sql := strings.NewReplacer(replacements...).Replace(t.SQL)
 	if t.replans {
 		return strings.ReplaceAll(sql, ownPrefix, "staged_")
 	}
@@ -124,23 +125,23 @@ func RowsOf(source int) *Text {
 
 // plain returns the SQL as EXPLAIN shows it, before the types are known. The rows of a source are called name, with its number from 1 if numbered.
 func (t *Text) plain(name string, numbered bool) string {
-	var marks []string
+	var replacements []string
 	for _, ref := range t.reads {
 		rows := name
 		if numbered {
 			rows += strconv.Itoa(ref.source + 1)
 		}
-		marks = append(marks, fmt.Sprintf(sourceMark, ref.number), rows, fmt.Sprintf(targetsMark, ref.number), "*")
+		replacements = append(replacements, fmt.Sprintf(sourceMark, ref.number), rows, fmt.Sprintf(targetsMark, ref.number), "*")
 	}
-	return strings.NewReplacer(marks...).Replace(t.SQL)
+	return strings.NewReplacer(replacements...).Replace(t.SQL)
 }
 
-// sourceMarks gives the marks of a source, each followed by the text that replaces it. Without a table, array writes the array of a column.
-func sourceMarks(ref sourceRef, columns []Column, table string, array func(column int) string) (marks []string) {
+// sourceReplacements gives the placeholders of a source, each followed by the text that replaces it. Without a table, array writes the array of a column.
+func sourceReplacements(ref sourceRef, columns []Column, table string, array func(column int) string) (replacements []string) {
 	var source, list, from, values strings.Builder
 	number, shown := ref.number, len(columns)-ref.hidden
 	for i, c := range columns {
-		name := fmt.Sprintf(columnMark, i+1)
+		name := fmt.Sprintf(columnAlias, i+1)
 		if i >= shown {
 			name = fmt.Sprintf(hiddenColumn, i-shown+1)
 		} else {
@@ -165,12 +166,13 @@ func sourceMarks(ref sourceRef, columns []Column, table string, array func(colum
 			comma(&from, i).WriteString("pg_catalog.unnest(" + array(i) + "::" + elements + "[])")
 		}
 		comma(&values, i).WriteString(value)
-		marks = append(marks, fmt.Sprintf(typeMark, number, i+1), c.Type, fmt.Sprintf(averageMark, number, i+1), averageDivisor[c.OID])
+		replacements = append(replacements, fmt.Sprintf(typePlaceholder, number, i+1), c.Type, fmt.Sprintf(averagePlaceholder, number, i+1),
+			averageDivisor[c.OID])
 	}
 	if table == "" {
 		table = "ROWS FROM (" + from.String() + ")"
 	}
-	return append(marks, fmt.Sprintf(targetsMark, number), list.String(), fmt.Sprintf(sourceMark, number),
+	return append(replacements, fmt.Sprintf(targetsMark, number), list.String(), fmt.Sprintf(sourceMark, number),
 		"(SELECT "+source.String()+" FROM "+table+" AS u("+values.String()+"))")
 }
 

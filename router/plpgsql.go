@@ -26,8 +26,8 @@ type binding struct {
 	variable    string // differs from name for an alias and for $n
 }
 
-// fieldMark stands between the names of a record and of its field. No name has this character.
-const fieldMark = "\x00"
+// fieldSeparator stands between the names of a record and of its field. No name has this character.
+const fieldSeparator = "\x00"
 
 // plpgsql reads r.body. s is nil for DO.
 func (r *routine) plpgsql(s *pg.CreateFunctionStmt) {
@@ -85,7 +85,7 @@ func (b *stepBuilder) resolve(name []string) string {
 		b.opaque = cmp.Or(b.opaque, `its body cannot be read ("`+strings.Join(name, ".")+`" is not a known variable)`)
 	}
 	found := slices.Concat(plain, labelled)
-	return strings.Join(found[:min(2, len(found))], fieldMark)
+	return strings.Join(found[:min(2, len(found))], fieldSeparator)
 }
 
 // declaration notes a variable of a block, and the step that computes its first value.

@@ -39,7 +39,7 @@ func TestBodySteps(t *testing.T) {
 		{"BEGIN IMPORT FOREIGN SCHEMA x FROM SERVER y INTO z; CREATE PROCEDURE p() BEGIN ATOMIC SELECT 1; END; END", "", 2, false},
 	} {
 		r := readRoutine(functionWithBody(c.body))
-		sets := strings.ReplaceAll(strings.Join(setsOf(r.steps), " "), fieldMark, ".")
+		sets := strings.ReplaceAll(strings.Join(setsOf(r.steps), " "), fieldSeparator, ".")
 		if r.unseen != "" || sets != c.sets || len(r.queries()) != c.queries {
 			t.Errorf("%s: sets %q with %d queries (%s), want %q with %d", c.body, sets, len(r.queries()), r.unseen, c.sets, c.queries)
 		}

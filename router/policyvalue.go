@@ -47,7 +47,7 @@ func (t *Template) AppliedPolicies() string {
 func withoutPolicyValues(condition *pg.Node, found func(name string, value *pg.Node)) *pg.Node {
 	return transformed(condition, func(n *pg.Node) (*pg.Node, bool) {
 		if args := n.GetCoalesceExpr().GetArgs(); len(args) == 3 {
-			if mark, _ := textOf(args[1].GetNullTest().GetArg()); mark == writtenMark {
+			if text, _ := textOf(args[1].GetNullTest().GetArg()); text == writtenMark {
 				return args[0], true
 			}
 		}

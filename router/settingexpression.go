@@ -77,14 +77,14 @@ func (w *settingWriter) write(n *pg.Node) *pg.Node {
 
 var settingTypes = wordSet("bool int2 int4 int8 numeric text varchar bpchar uuid json jsonb")
 
-// literalOf returns a mark for a literal of the statement, which other texts of the Template spell otherwise.
+// literalOf returns a placeholder for a literal of the statement, which other texts of the Template spell otherwise.
 func (w *settingWriter) literalOf(n *pg.Node) *pg.Node {
 	if w.viewDepth > 0 || !isLiteral(n) {
 		return n
 	}
 	i, negative, ok := w.literalAt(n.GetAConst().Location)
 	w.varies, w.literals = w.varies || !ok || negative || w.lits[i].Kind == sqltext.Unicode, append(w.literals, i)
-	return exprOf(literalMark, i)
+	return exprOf(literalPlaceholder, i)
 }
 
 // onlyReturns reports whether a block is BEGIN RETURN …; END.

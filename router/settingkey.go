@@ -19,7 +19,7 @@ import (
 // settingQuery asks for a shard key that settings give. Each row has a possible key as text, whether that is NULL, and the OID of its type.
 // A row without a type says that any key is possible.
 type settingQuery struct {
-	sql      string  // with a literalMark for each literal of the statement
+	sql      string  // with a literalPlaceholder for each literal of the statement
 	literals []int32 // their numbers
 }
 
@@ -109,7 +109,7 @@ func (a *reader) triggerKey(table *topology.Table) (key keySource, found bool) {
 	var search func(steps []step)
 	search = func(steps []step) {
 		for i := 0; i < len(steps) && !found; i++ {
-			if s := &steps[i]; len(s.queries) == 1 && slices.Equal(s.into, []string{"new" + fieldMark + table.KeyColumn()}) {
+			if s := &steps[i]; len(s.queries) == 1 && slices.Equal(s.into, []string{"new" + fieldSeparator + table.KeyColumn()}) {
 				value := onlyValue(s.queries[0])
 				if either := value.GetCoalesceExpr().GetArgs(); len(either) == 2 && columnName(either[0]) == "new."+table.KeyColumn() {
 					value = either[1]

@@ -27,7 +27,7 @@ func (a *statementText) readAs(sql string) {
 }
 
 // rewritable reports whether the proxy can write the statement anew. Its text must be complete, mean the same in every session, and have none
-// of the proxy's own marks.
+// of the proxy's own placeholders.
 func (a *statementText) rewritable() bool {
 	return a.env.StdStrings && !a.newer && !strings.Contains(strings.ReplaceAll(strings.ToLower(a.sql), topology.IndexSchema, ""), ownPrefix)
 }

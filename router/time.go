@@ -89,14 +89,14 @@ func noteTime(t *Template, schema *topology.Schema, env *Env, sql string) {
 			view, defaults = view || table.Kind == topology.View, defaults || table.HasTimeDefault()
 		}
 	}
-	marks := txtime.Times{Transaction: ownPrefix + "transaction", Statement: ownPrefix + "statement"}
-	edits, complete := NewTimeFiller(schema, env, marks).filler.Edits(sql)
-	needs := func(mark string) bool {
-		return slices.ContainsFunc(edits, func(e txtime.Edit) bool { return strings.Contains(e.Text, mark) })
+	placeholders := txtime.Times{Transaction: ownPrefix + "transaction", Statement: ownPrefix + "statement"}
+	edits, complete := NewTimeFiller(schema, env, placeholders).filler.Edits(sql)
+	needs := func(placeholder string) bool {
+		return slices.ContainsFunc(edits, func(e txtime.Edit) bool { return strings.Contains(e.Text, placeholder) })
 	}
 	r.Stored = r.Stored || view && defaults && r.inserts || !complete && t.across.repartition == nil // a Repartition names its columns
 	copies := t.Kind == Copy && !r.Stored && t.Utility.Copy.addTimeDefaults()
-	r.Transaction, r.Statement = needs(marks.Transaction) || !complete || copies || r.Stored, needs(marks.Statement)
+	r.Transaction, r.Statement = needs(placeholders.Transaction) || !complete || copies || r.Stored, needs(placeholders.Statement)
 	if !r.Transaction && !r.Statement {
 		return
 	}

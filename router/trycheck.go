@@ -14,7 +14,7 @@ import (
 	"shardproxy/topology"
 )
 
-// The SQL of the checks of a Try. It has a literalMark for each literal of the statement.
+// The SQL of the checks of a Try. It has a literalPlaceholder for each literal of the statement.
 
 const (
 	equals      = " OPERATOR(pg_catalog.=) "
@@ -214,7 +214,7 @@ func (a *tryPlanner) spelled(set keySet) bool {
 func (s keySource) isArray() bool { return s.origin == fromArrayLiteral || s.origin == fromArrayParam }
 
 func (a *tryPlanner) value(s keySource) string {
-	sql := fmt.Sprintf(literalMark, s.index)
+	sql := fmt.Sprintf(literalPlaceholder, s.index)
 	if s.origin == fromParam || s.origin == fromArrayParam {
 		sql = "$" + strconv.Itoa(int(s.index)+1)
 	}
@@ -275,7 +275,7 @@ func (a *tryPlanner) filter(r *relation, c *pg.Node) string {
 			return n, false
 		}
 		i, _, _ := a.literalAt(n.GetAConst().Location)
-		return exprOf(literalMark, i), true
+		return exprOf(literalPlaceholder, i), true
 	})
 	sql, _ := deparse(s)
 	return strings.TrimPrefix(sql, "SELECT WHERE ")

@@ -43,12 +43,12 @@ type literalSQL struct {
 	literals []int
 }
 
-var literalMarks = regexp.MustCompile(ownPrefix + `l(\d+)_`)
+var literalPlaceholders = regexp.MustCompile(ownPrefix + `l(\d+)_`)
 
-// cutAtMarks cuts SQL at each literalMark.
-func cutAtMarks(sql string) literalSQL {
-	m := literalSQL{pieces: literalMarks.Split(sql, -1)}
-	for _, found := range literalMarks.FindAllStringSubmatch(sql, -1) {
+// cutAtLiterals cuts SQL at each literalPlaceholder.
+func cutAtLiterals(sql string) literalSQL {
+	m := literalSQL{pieces: literalPlaceholders.Split(sql, -1)}
+	for _, found := range literalPlaceholders.FindAllStringSubmatch(sql, -1) {
 		i, _ := strconv.Atoi(found[1])
 		m.literals = append(m.literals, i)
 	}
@@ -129,7 +129,7 @@ const assume = topology.IndexSchema + ".assume"
 
 // write makes the text for a condition. It returns nil if the condition has no place in the statement.
 func (a *tryPlanner) write(condition string) *tryText {
-	text := &tryText{condition: cutAtMarks(condition), wide: !shardkey.IsASCII(condition), of: a.sql}
+	text := &tryText{condition: cutAtLiterals(condition), wide: !shardkey.IsASCII(condition), of: a.sql}
 	for i, w := range a.writes {
 		recheck, ok := a.recheck(w)
 		lx := tokensOf(a.sql)
@@ -140,17 +140,17 @@ func (a *tryPlanner) write(condition string) *tryText {
 		}
 		guard := "(SELECT " + assume + "(" + condition + "))" + recheck
 		if where < 0 {
-			text.splices = append(text.splices, splice{last, true, cutAtMarks(" WHERE " + guard)})
+			text.splices = append(text.splices, splice{last, true, cutAtLiterals(" WHERE " + guard)})
 		} else {
-			text.splices = append(text.splices, splice{where, false, cutAtMarks("(")}, splice{last, true, cutAtMarks(") AND " + guard)})
+			text.splices = append(text.splices, splice{where, false, cutAtLiterals("(")}, splice{last, true, cutAtLiterals(") AND " + guard)})
 		}
 	}
 	if a.top != nil {
 		lx := a.queryStart()
 		first := lx.number
 		_, last := lx.clause("")
-		text.splices = append(text.splices, splice{first, false, cutAtMarks("SELECT * FROM (SELECT * FROM (")},
-			splice{last, true, cutAtMarks(") AS q OFFSET 0) AS q WHERE (SELECT " + condition + " OR " + assume + "(false))")})
+		text.splices = append(text.splices, splice{first, false, cutAtLiterals("SELECT * FROM (SELECT * FROM (")},
+			splice{last, true, cutAtLiterals(") AS q OFFSET 0) AS q WHERE (SELECT " + condition + " OR " + assume + "(false))")})
 	}
 	text.sql, text.inserted = text.fill(a.sql, a.lits)
 	return text

@@ -54,7 +54,7 @@ func (b *bodyReader) findChanges() {
 	changed := b.addOutputs(b.r.steps)
 	for i := range b.r.values { // the declaration of a cursor, or in an inner block, may read the variable after a change
 		if s := &b.r.values[i]; b.r.declaresLate && len(s.into) == 1 {
-			if slices.ContainsFunc(changed, func(name string) bool { return strings.HasPrefix(name+fieldMark, s.into[0]+fieldMark) }) {
+			if slices.ContainsFunc(changed, func(name string) bool { return strings.HasPrefix(name+fieldSeparator, s.into[0]+fieldSeparator) }) {
 				s.into = nil
 			}
 		}
@@ -106,7 +106,7 @@ func (b *bodyReader) outputsOf(f *pg.FuncCall) (names []string) {
 // forget drops what is known of variables, or of their fields.
 func (b *bodyReader) forget(variables []string) {
 	for _, name := range variables {
-		name, field, _ := strings.Cut(name, fieldMark)
+		name, field, _ := strings.Cut(name, fieldSeparator)
 		names := []string{name}
 		if i := slices.Index(b.names, name); i >= 0 && name != "" {
 			names = b.names[i-i%2:][:2]

@@ -11,7 +11,7 @@ type csvReader struct {
 	value   []byte
 }
 
-// row follows CopyReadLineText: quotes are told apart without regard for delimiters.
+// row follows CopyReadLineText: quotes are recognised without regard for delimiters.
 func (c *csvReader) row(data []byte, last bool) (size, send int, end bool, err error) {
 	quote, escape := c.stmt.Quote, c.stmt.Escape
 	for i := c.seen; i < len(data); i++ {
@@ -31,7 +31,7 @@ func (c *csvReader) row(data []byte, last bool) (size, send int, end bool, err e
 			c.reset(i)
 			return i + n, i + n, false, nil
 		case b == '\\' && i == 0:
-			n, is, err := c.endMark(data, last)
+			n, is, err := c.endOfData(data, last)
 			if err != nil || (is && n == 0) {
 				return 0, 0, false, err
 			}
@@ -53,15 +53,15 @@ func (c *csvReader) reset(line int) {
 	c.seen, c.quoted, c.escaped, c.line = 0, false, false, line
 }
 
-// endMark looks for a \. alone in its line at the start of a row. is with size 0 asks for more.
-func (c *csvReader) endMark(data []byte, last bool) (size int, is bool, err error) {
+// endOfData looks for a \. alone in its line at the start of a row. is with size 0 asks for more.
+func (c *csvReader) endOfData(data []byte, last bool) (size int, is bool, err error) {
 	if len(data) == 1 {
 		return 0, !last, nil
 	}
 	if data[1] != '.' {
 		return 0, false, nil
 	}
-	return c.ends.endMark(data, 2, last, true)
+	return c.ends.endOfData(data, 2, last, true)
 }
 
 // read follows CopyReadAttributesCSV, and NextCopyFrom in what the FORCE options make of it.

@@ -61,7 +61,7 @@ func (c *Layout) with(dst, row []byte, texts []string) []byte {
 			dst = append(append(append(append(dst, quote...), text...), quote...), c.Delimiter)
 			continue
 		}
-		for i := range len(text) { // an escape does not read as the mark of NULL
+		for i := range len(text) { // an escape does not read as the null string
 			if b := text[i]; i == 0 || b == c.Delimiter || b == '\\' || b < ' ' {
 				dst = fmt.Appendf(dst, `\x%02x`, b)
 			} else {

@@ -60,9 +60,9 @@ func lineEndError(what, quoting string) *sqltext.Error {
 	return e
 }
 
-// endMark reads what follows a \. that ends at data[i]. size is the length of its line break, 0
-// where more bytes are needed; is says whether it is an end mark at all.
-func (e lineEnds) endMark(data []byte, i int, last, csv bool) (size int, is bool, err error) {
+// endOfData reads what follows a \. that ends at data[i]. size is the length of its line break, 0
+// where more bytes are needed; is says whether it is the end of the data at all.
+func (e lineEnds) endOfData(data []byte, i int, last, csv bool) (size int, is bool, err error) {
 	refuse := func(message string) (int, bool, error) {
 		if csv { // then it is data
 			return 0, false, nil
@@ -127,7 +127,7 @@ func (t *textReader) row(data []byte, last bool) (size, send int, end bool, err 
 			return i + n, i + n, false, nil
 		case '\\':
 			if i+1 < len(data) && data[i+1] == '.' {
-				return t.endMark(data, i, last)
+				return t.endOfData(data, i, last)
 			}
 			if i+1 == len(data) && !last {
 				t.seen = i
@@ -145,9 +145,9 @@ func (t *textReader) row(data []byte, last bool) (size, send int, end bool, err 
 	return 0, 0, false, nil
 }
 
-// endMark handles the \. at i. The text before it in its line is a row.
-func (t *textReader) endMark(data []byte, i int, last bool) (size, send int, end bool, err error) {
-	n, is, err := t.ends.endMark(data, i+2, last, false)
+// endOfData handles the \. at i. The text before it in its line is a row.
+func (t *textReader) endOfData(data []byte, i int, last bool) (size, send int, end bool, err error) {
+	n, is, err := t.ends.endOfData(data, i+2, last, false)
 	if err != nil || !is {
 		return 0, 0, false, err
 	}
@@ -156,7 +156,7 @@ func (t *textReader) endMark(data []byte, i int, last bool) (size, send int, end
 		return 0, 0, false, nil
 	}
 	if i > 0 {
-		send, t.line = i+2+n, i // its shard sees the mark as well: the row has no other end
+		send, t.line = i+2+n, i // its shard gets the \. as well: the row has no other end
 	}
 	return len(data), send, true, nil
 }
@@ -188,7 +188,7 @@ func (t *textReader) fieldEnd(row []byte) int {
 	return len(row)
 }
 
-// unescape reads one field as CopyReadAttributesText does. The NULL mark is compared before.
+// unescape reads one field as CopyReadAttributesText does. The null string is compared before.
 func (t *textReader) unescape(field []byte) ([]byte, keyFound) {
 	if string(field) == t.stmt.Null {
 		return nil, keyNull

@@ -69,7 +69,7 @@ func (c *Change) Rewritten() bool {
 	return c != nil && (c.Instead != "" || c.Computed != nil || c.Filling != nil || c.Borrowed != nil)
 }
 
-// PlacementComment is a new mark of a table (see topology.PlacementCommentOf), "" if it needs none any more.
+// PlacementComment is the new comment that records a table's placement (see topology.PlacementCommentOf), "" if it needs none any more.
 type PlacementComment struct {
 	Table topology.TableName // the name after the statement has run
 	Text  string

@@ -9,7 +9,7 @@ import (
 	"shardproxy/topology"
 )
 
-// commentOnKey keeps a user's comment on a foreign key apart from the marks that have the same place in the shards:
+// commentOnKey keeps a user's comment on a foreign key apart from the proxy's comments, which have the same place in the shards:
 // topology.ColocationComment and DeferrableComment. The comment goes to a trigger that PostgreSQL has made for the foreign key.
 // The views of the catalogs show it as that of the foreign key.
 func (p *Planner) commentOnKey(s *pg.CommentStmt) {

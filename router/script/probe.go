@@ -37,7 +37,7 @@ func Probe(sql string) string {
 	if s.GroupClause == nil && s.DistinctClause == nil && s.LimitOption != pg.LimitOption_LIMIT_OPTION_WITH_TIES { // Untyped cannot be compared
 		s.SortClause = nil
 		for _, target := range s.TargetList {
-			markUntyped(target.GetResTarget().Val.GetRowExpr())
+			castUntyped(target.GetResTarget().Val.GetRowExpr())
 		}
 	}
 	if probe, ok := sqltree.Deparse(query); ok {
@@ -78,11 +78,11 @@ func reading(n *pg.Node) *pg.Node {
 	return query
 }
 
-func markUntyped(row *pg.RowExpr) {
+func castUntyped(row *pg.RowExpr) {
 	for i, field := range row.GetArgs() {
 		if c := field.GetAConst(); c.GetIsnull() || c.GetSval() != nil {
 			row.Args[i] = sqltree.Parse("SELECT NULL::" + Untyped).GetSelectStmt().TargetList[0].GetResTarget().Val
 		}
-		markUntyped(field.GetRowExpr())
+		castUntyped(field.GetRowExpr())
 	}
 }

@@ -23,20 +23,20 @@ type Hint struct {
 	// Present with none of them: the hint could not be read.
 }
 
-const hintMark = "shardproxy:"
+const hintPrefix = "shardproxy:"
 
 // noteHint remembers where the first hint comment is: sql[start:end] is the inside of a comment.
 func (lx *Lexer) noteHint(start, end int) {
 	inside := lx.SQL[start:end]
 	trimmed := strings.TrimLeft(inside, " \t\r\n")
-	if lx.hint.End == 0 && strings.HasPrefix(trimmed, hintMark) {
-		lx.hint = Span{Start: end - len(trimmed) + len(hintMark), End: end}
+	if lx.hint.End == 0 && strings.HasPrefix(trimmed, hintPrefix) {
+		lx.hint = Span{Start: end - len(trimmed) + len(hintPrefix), End: end}
 	}
 }
 
 // FindHint is the hint of a statement that is not normalised.
 func FindHint(sql string, stdStrings bool) Hint {
-	if !strings.Contains(sql, hintMark) {
+	if !strings.Contains(sql, hintPrefix) {
 		return Hint{}
 	}
 	lx := Lexer{SQL: sql, StdStrings: stdStrings}

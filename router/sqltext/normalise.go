@@ -13,8 +13,8 @@ const (
 // What stands in a key beside the statement's own bytes. None of them can come from the text:
 // such bytes outside of quotes keep a statement from the cache, quoted text ends at its quote.
 const (
-	markHint = 0x1f // the hint's text follows, to the end
-	markKept = 0x1e // a literal follows as it is written
+	beforeHint = 0x1f // the hint's text follows, to the end
+	beforeKept = 0x1e // a literal follows as it is written
 	// A run of blanks and comments is one ' '. A literal is its LiteralKind, 1 … 9: 9 is a tab,
 	// which blanks never leave in a key.
 )
@@ -62,7 +62,7 @@ func Normalise(sc *Scratch, sql string, stdStrings bool, env, schema uint64) boo
 	if n.Lexer.hint.End != 0 {
 		sc.Hint = n.readHint()
 		if cached {
-			n.put(markHint)
+			n.put(beforeHint)
 			n.copy(n.Lexer.hint.Start, n.Lexer.hint.End)
 		}
 	}
@@ -88,7 +88,7 @@ func (sc *Scratch) KeyWithLiterals(sql string) []byte { return append(append(sc.
 const keyHead = 16
 
 // room gives a slice that holds the key of any statement of size bytes, with eight bytes to spare.
-// A token adds at most one byte, the mark of a kept literal, and the blank before it is one that
+// A token adds at most one byte, which is beforeKept, and the blank before it is one that
 // was there; but for the hint, which stands in a comment.
 func (sc *Scratch) room(size int) []byte {
 	need := keyHead + 2*size + 16
@@ -205,7 +205,7 @@ func (n *normaliser) literal(sc *Scratch, tok Token) {
 		return
 	}
 	sc.Literals[len(sc.Literals)-1].Kept = true
-	n.put(markKept)
+	n.put(beforeKept)
 	n.copy(n.Start, n.Pos)
 }
 

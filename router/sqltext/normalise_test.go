@@ -152,14 +152,14 @@ func TestEqualKeysAreEqualStatements(t *testing.T) {
 			if !ok {
 				continue
 			}
-			mark, err := pg_query.FingerprintToUInt64(sql)
+			fingerprint, err := pg_query.FingerprintToUInt64(sql)
 			if err != nil {
 				t.Fatalf("%s: %v", sql, err)
 			}
-			if other, seen := byKey[key]; seen && other != mark {
+			if other, seen := byKey[key]; seen && other != fingerprint {
 				t.Fatalf("%s and %s have one key", sql, printed[key])
 			}
-			byKey[key], printed[key] = mark, sql
+			byKey[key], printed[key] = fingerprint, sql
 		}
 	})
 }
@@ -203,7 +203,7 @@ func FuzzNormalise(f *testing.F) {
 		if !cached || sc.Hint.Present {
 			return
 		}
-		changed := alike(sql, std, literals)
+		changed := respelled(sql, std, literals)
 		var other Scratch
 		if !Normalise(&other, changed, std, 0, 0) && len(changed) <= maxKeyBytes {
 			t.Fatalf("%q is cached, %q is not", sql, changed)
@@ -214,8 +214,8 @@ func FuzzNormalise(f *testing.F) {
 	})
 }
 
-// alike is sql with other literals, blanks and letter cases.
-func alike(sql string, std bool, literals []Literal) string {
+// respelled is sql with other literals, blanks and letter cases.
+func respelled(sql string, std bool, literals []Literal) string {
 	var b strings.Builder
 	lx := Lexer{SQL: sql, StdStrings: std}
 	n := 0
