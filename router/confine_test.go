@@ -18,8 +18,11 @@ func TestConfine(t *testing.T) {
 	}
 	const join = " JOIN (SELECT) shardproxy_1 ON t.k > 0"
 	for sql, want := range map[string]Confined{
-		"COPY public.t TO STDOUT":                     {SQL: `COPY (SELECT k, "V" FROM ONLY public.t` + join + ") TO STDOUT", Spread: true, Scan: true},
-		"COPY t (k) TO STDOUT (FORMAT binary)":        {SQL: "COPY (SELECT k FROM ONLY t" + join + ") TO STDOUT WITH (FORMAT BINARY)", Spread: true, Scan: true, Binary: true},
+		"COPY public.t TO STDOUT": {SQL: `COPY (SELECT k, "V" FROM ONLY public.t` + join + ") TO STDOUT", Spread: true, Scan: true},
+		"COPY t (k) TO STDOUT (FORMAT binary)": {
+			SQL: "COPY (SELECT k FROM ONLY t" + join + ") TO STDOUT WITH (FORMAT BINARY)", Spread: true,
+			Scan: true, Binary: true,
+		},
 		"COPY (SELECT k FROM t WHERE f(k)) TO STDOUT": {SQL: "COPY (SELECT k FROM t" + join + " WHERE f(k)) TO STDOUT", Spread: true, Scan: true},
 		"SELECT * FROM t x":                           {SQL: "SELECT * FROM t x JOIN (SELECT) shardproxy_1 ON x.k > 0", Spread: true, Scan: true},
 		"SELECT max(k) FROM t":                        {SQL: "SELECT max(k) FROM t" + join, Spread: true},

@@ -133,7 +133,9 @@ func (c *cluster) finish(ctx context.Context, f *Gather, sql string, pieces []Pi
 }
 
 // scanAll gives the columns and the rows of all scans. text is that of a scan which fails.
-func (c *cluster) scanAll(ctx context.Context, f *Gather, sql string, pieces []Piece, values []any) (columns [][]Column, arrays [][64][]*string, text string, err error) {
+func (c *cluster) scanAll(
+	ctx context.Context, f *Gather, sql string, pieces []Piece, values []any,
+) (columns [][]Column, arrays [][64][]*string, text string, err error) {
 	columns = make([][]Column, len(f.Scans))
 	arrays = make([][64][]*string, len(f.Scans))
 	for i, in := range f.Scans {
@@ -204,7 +206,8 @@ func inputColumns(ctx context.Context, conn *pgx.Conn, in *Scan, values []any) (
 		columns[i].OID, columns[i].Name = d.DataTypeOID, d.Name
 		var collated bool
 		var kind string
-		if err := conn.QueryRow(ctx, "SELECT 'pg_catalog.' || quote_ident(typname), typcollation <> 0, typtype FROM pg_type WHERE oid = $1", d.DataTypeOID).Scan(&columns[i].Type, &collated, &kind); err != nil {
+		if err := conn.QueryRow(ctx, "SELECT 'pg_catalog.' || quote_ident(typname), typcollation <> 0, typtype FROM pg_type WHERE oid = $1",
+			d.DataTypeOID).Scan(&columns[i].Type, &collated, &kind); err != nil {
 			return nil, err
 		}
 		if kind == "p" {

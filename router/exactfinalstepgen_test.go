@@ -17,7 +17,8 @@ import (
 
 // facts is a table with columns of many types.
 const factsTable = `CREATE TABLE facts (user_id bigint NOT NULL, id int NOT NULL, g int, s smallint, i int, n numeric, m numeric(12,3), c text COLLATE "C",
-	u text COLLATE "und-x-icu", v varchar(20) COLLATE "und-x-icu", p char(6), d float8, r real, ts timestamptz, dt date, a int[], j jsonb, b bool, iv interval, x bit(3),
+	u text COLLATE "und-x-icu", v varchar(20) COLLATE "und-x-icu", p char(6), d float8, r real, ts timestamptz, dt date,
+	a int[], j jsonb, b bool, iv interval, x bit(3),
 	PRIMARY KEY (user_id, id))`
 
 const oidFact = 1 // of columns whose type the router does not know
@@ -34,7 +35,8 @@ func finishSnapshot(t *testing.T, snap *topology.Snapshot) *topology.Snapshot {
 	}
 	snap.Schema.Tables[facts.TableName] = facts
 	server := pgtest.Shared(t)
-	rows, err := server.Connect(t, server.CreateDatabase(t)).Query(context.Background(), `SELECT proname, max(CASE provolatile WHEN 'v' THEN 3 WHEN 's' THEN 2 ELSE 1 END), bool_or(prokind = 'a')
+	rows, err := server.Connect(t, server.CreateDatabase(t)).Query(context.Background(),
+		`SELECT proname, max(CASE provolatile WHEN 'v' THEN 3 WHEN 's' THEN 2 ELSE 1 END), bool_or(prokind = 'a')
 		FROM pg_proc WHERE pronamespace = 'pg_catalog'::regnamespace GROUP BY proname`)
 	if err != nil {
 		t.Fatal(err)
@@ -214,7 +216,8 @@ func (g *finishGenerator) union() string {
 	}
 	if g.chance(35) {
 		from := " FROM (" + sql + ") s(a)"
-		return g.pick("SELECT count(*), count(a), min(a)"+from, "SELECT a, count(*)"+from+" GROUP BY a ORDER BY 1, 2", "SELECT *"+from+" WHERE a IS NOT NULL"+g.order(n), "SELECT DISTINCT a"+from+" ORDER BY 1"+g.limit())
+		return g.pick("SELECT count(*), count(a), min(a)"+from, "SELECT a, count(*)"+from+" GROUP BY a ORDER BY 1, 2",
+			"SELECT *"+from+" WHERE a IS NOT NULL"+g.order(n), "SELECT DISTINCT a"+from+" ORDER BY 1"+g.limit())
 	}
 	return sql + g.order(n)
 }
@@ -224,20 +227,25 @@ func (g *finishGenerator) parts() string {
 	number := func(alias string) string {
 		return alias + "." + g.pick("g", "s", "i", "user_id", "id")
 	}
-	inner := "(SELECT " + g.pick("max(i)", "min(s)", "count(*)", "sum(g)") + " FROM facts h WHERE " + g.pick("h.b", "h.i = f.g", "h.user_id = 3", "h.user_id = f.user_id", "h.g > f.s AND h.b") + ")"
-	condition := g.pick("f.b", number("f")+" > "+inner, number("f")+" IN (SELECT "+number("h")+" FROM facts h WHERE "+g.pick("h.b", "h.c = 'a'", "h.n > 5", "h.u = f.u")+")",
+	inner := "(SELECT " + g.pick("max(i)", "min(s)", "count(*)", "sum(g)") + " FROM facts h WHERE " +
+		g.pick("h.b", "h.i = f.g", "h.user_id = 3", "h.user_id = f.user_id", "h.g > f.s AND h.b") + ")"
+	condition := g.pick("f.b", number("f")+" > "+inner,
+		number("f")+" IN (SELECT "+number("h")+" FROM facts h WHERE "+g.pick("h.b", "h.c = 'a'", "h.n > 5", "h.u = f.u")+")",
 		"NOT EXISTS (SELECT * FROM facts h WHERE "+number("h")+" = "+number("f")+" AND h.b)", "f.user_id = 2", "f.g IS NULL")
 	switch g.rng.IntN(4) {
 	case 0:
 		return "SELECT f.user_id, f.id, " + inner + " FROM facts f WHERE " + condition + " ORDER BY 1, 2" + g.limit()
 	case 1:
 		join := g.pick("JOIN", "LEFT JOIN", "RIGHT JOIN")
-		return "SELECT f.user_id, f.id, k.user_id, k.id, k.u FROM facts f " + join + " facts k ON " + number("f") + " = " + number("k") + g.pick("", " AND k.b", " AND f.b", " AND k.g = 2") +
+		return "SELECT f.user_id, f.id, k.user_id, k.id, k.u FROM facts f " + join + " facts k ON " + number("f") + " = " + number("k") +
+			g.pick("", " AND k.b", " AND f.b", " AND k.g = 2") +
 			" WHERE " + g.pick(condition, "k.g IS NULL", "k.b", "k.user_id = 1") + " ORDER BY 1, 2, 3, 4" + g.limit()
 	case 2:
-		return "WITH w AS (SELECT g, " + g.aggregate() + " AS x FROM facts f GROUP BY g) SELECT f.user_id, f.id, w.x FROM facts f JOIN w ON w.g = " + number("f") + " WHERE " + condition + " ORDER BY 1, 2"
+		return "WITH w AS (SELECT g, " + g.aggregate() + " AS x FROM facts f GROUP BY g) SELECT f.user_id, f.id, w.x FROM facts f JOIN w ON w.g = " +
+			number("f") + " WHERE " + condition + " ORDER BY 1, 2"
 	}
-	return "SELECT x, count(*) FROM (SELECT " + g.aggregate() + " AS x, g FROM facts f GROUP BY g) s LEFT JOIN facts f ON f.i = s.g AND " + condition + " GROUP BY x ORDER BY 2, 1"
+	return "SELECT x, count(*) FROM (SELECT " + g.aggregate() + " AS x, g FROM facts f GROUP BY g) s LEFT JOIN facts f ON f.i = s.g AND " + condition +
+		" GROUP BY x ORDER BY 2, 1"
 }
 
 func (g *finishGenerator) column() string {
@@ -246,24 +254,31 @@ func (g *finishGenerator) column() string {
 
 // scalar is an expression whose values can be put in order.
 func (g *finishGenerator) scalar() string {
-	return g.pick(g.column(), g.column(), "g + s", "lower(u)", "coalesce(c, 'none')", "n > 0", "date_trunc('day', ts)", "length(v)", "f.g % 2", "CASE WHEN b THEN g ELSE 0 END",
+	return g.pick(g.column(), g.column(), "g + s", "lower(u)", "coalesce(c, 'none')", "n > 0", "date_trunc('day', ts)", "length(v)", "f.g % 2",
+		"CASE WHEN b THEN g ELSE 0 END",
 		"i::numeric / 3", "u || c COLLATE \"C\"", "a[1]", "j->>'k'", "extract(year FROM dt)", "-g", "g IS NULL")
 }
 
 func (g *finishGenerator) from() string {
-	sql := g.pick("facts f", "facts AS f", "facts f", "facts f JOIN users w ON w.id = f.user_id", "facts f LEFT JOIN tasks w ON w.user_id = f.user_id", "facts f CROSS JOIN countries w")
+	sql := g.pick("facts f", "facts AS f", "facts f", "facts f JOIN users w ON w.id = f.user_id", "facts f LEFT JOIN tasks w ON w.user_id = f.user_id",
+		"facts f CROSS JOIN countries w")
 	if g.chance(60) {
-		sql += " WHERE " + g.pick("g > 0", "f.user_id > 3", "b", "f.user_id IN (1, 2, 3)", "EXISTS (SELECT FROM events e WHERE e.user_id = f.user_id)", "false", "n <> 'NaN' OR c = 'a'", "i BETWEEN -2 AND 4")
+		sql += " WHERE " + g.pick("g > 0", "f.user_id > 3", "b", "f.user_id IN (1, 2, 3)", "EXISTS (SELECT FROM events e WHERE e.user_id = f.user_id)",
+			"false", "n <> 'NaN' OR c = 'a'", "i BETWEEN -2 AND 4")
 	}
 	return sql
 }
 
 func (g *finishGenerator) aggregate() string {
 	sql := g.pick(
-		"count(*)", "count("+g.column()+")", "count("+g.scalar()+")", "sum("+g.pick("s", "i", "n", "m", "d", "iv", "f.user_id", "g * 2", "CASE WHEN b THEN i END")+")",
-		"avg("+g.pick("s", "i", "n", "m", "d", "r", "iv", "f.user_id", "i + 0.5")+")", "min("+g.pick("s", "n", "c", "u", "v", "p", "d", "ts", "dt", "iv", "a", "lower(u)")+")",
-		"max("+g.pick("i", "m", "c", "u", "v", "p", "r", "ts", "dt", "iv", "a", "u || 'x'")+")", "bool_and(b)", "bool_or(g > 1)", "every(b)", "bit_and(i)", "bit_or(s)", "bit_xor(i)", "bit_or(x)",
-		g.pick("count", "sum", "avg")+"(DISTINCT f.user_id)", "count(DISTINCT f.user_id)", "count(DISTINCT "+g.scalar()+")", "sum(DISTINCT "+g.pick("i", "m", "s")+")", "avg(DISTINCT i)", "max(DISTINCT u)",
+		"count(*)", "count("+g.column()+")", "count("+g.scalar()+")",
+		"sum("+g.pick("s", "i", "n", "m", "d", "iv", "f.user_id", "g * 2", "CASE WHEN b THEN i END")+")",
+		"avg("+g.pick("s", "i", "n", "m", "d", "r", "iv", "f.user_id", "i + 0.5")+")",
+		"min("+g.pick("s", "n", "c", "u", "v", "p", "d", "ts", "dt", "iv", "a", "lower(u)")+")",
+		"max("+g.pick("i", "m", "c", "u", "v", "p", "r", "ts", "dt", "iv", "a", "u || 'x'")+")", "bool_and(b)", "bool_or(g > 1)", "every(b)", "bit_and(i)",
+		"bit_or(s)", "bit_xor(i)", "bit_or(x)",
+		g.pick("count", "sum", "avg")+"(DISTINCT f.user_id)", "count(DISTINCT f.user_id)", "count(DISTINCT "+g.scalar()+")",
+		"sum(DISTINCT "+g.pick("i", "m", "s")+")", "avg(DISTINCT i)", "max(DISTINCT u)",
 		g.variance(), g.variance(), g.variance(), "var_pop(DISTINCT "+g.pick("i", "m", "f.user_id")+")",
 		"string_agg(u, ',' ORDER BY u, id, f.user_id)", "array_agg(i ORDER BY f.user_id, id)",
 		"percentile_cont(0.5) WITHIN GROUP (ORDER BY i)", "percentile_disc(0.25) WITHIN GROUP (ORDER BY u)", "mode() WITHIN GROUP (ORDER BY b)",
@@ -282,8 +297,9 @@ func (g *finishGenerator) aggregate() string {
 
 // variance is over numbers of many sizes and scales.
 func (g *finishGenerator) variance() string {
-	return g.pick("stddev", "stddev_samp", "stddev_pop", "variance", "var_samp", "var_pop") + "(" + g.pick("i", "s", "n", "m", "nullif(n, 'NaN')", "i * 700000000::bigint * s",
-		"(i * 6000)::int2", "m / 7", "i * 1e-30", "g * 123457", "CASE WHEN i = 5 THEN 'Infinity' ELSE m END", "d * 0", "r * 0::real", "2.50") + ")"
+	return g.pick("stddev", "stddev_samp", "stddev_pop", "variance", "var_samp", "var_pop") + "(" +
+		g.pick("i", "s", "n", "m", "nullif(n, 'NaN')", "i * 700000000::bigint * s",
+			"(i * 6000)::int2", "m / 7", "i * 1e-30", "g * 123457", "CASE WHEN i = 5 THEN 'Infinity' ELSE m END", "d * 0", "r * 0::real", "2.50") + ")"
 }
 
 func (g *finishGenerator) groups() string {
@@ -325,7 +341,8 @@ func (g *finishGenerator) groups() string {
 		sql += " GROUP BY " + list
 	}
 	if g.chance(30) {
-		sql += " HAVING " + g.pick("count(*) > 1", "max(i) > 0", "sum(n) IS NULL OR count(*) < 5", "min(u) < 'b'", "count(DISTINCT g) > 1", "avg(i) > 0.5", "true", "bool_or(b)")
+		sql += " HAVING " + g.pick("count(*) > 1", "max(i) > 0", "sum(n) IS NULL OR count(*) < 5", "min(u) < 'b'", "count(DISTINCT g) > 1", "avg(i) > 0.5",
+			"true", "bool_or(b)")
 	}
 	return sql + g.order(len(targets))
 }
@@ -344,7 +361,8 @@ func (g *finishGenerator) rows() string {
 	from := g.from()
 	switch {
 	case distinct == "" && g.chance(20): // rows that differ only in a hidden column
-		return "SELECT " + strings.Join(targets, ", ") + " FROM " + strings.Replace(from, "CROSS JOIN countries w", "", 1) + " ORDER BY " + g.scalar() + g.pick("", " DESC", " NULLS FIRST", " USING <") +
+		return "SELECT " + strings.Join(targets, ", ") + " FROM " + strings.Replace(from, "CROSS JOIN countries w", "", 1) + " ORDER BY " + g.scalar() +
+			g.pick("", " DESC", " NULLS FIRST", " USING <") +
 			", f.user_id, f.id" + g.pick("", ", w.id") + g.limit()
 	case distinct == "" && g.chance(15):
 		return "SELECT DISTINCT ON (g, lower(u)) " + strings.Join(targets, ", ") + ", g FROM facts f ORDER BY g, lower(u), f.user_id, f.id" + g.limit()
@@ -367,7 +385,8 @@ func (g *finishGenerator) order(columns int) string {
 }
 
 func (g *finishGenerator) limit() string {
-	return g.pick("", "", " LIMIT 3", " LIMIT 5 OFFSET 2", " OFFSET 4", " LIMIT ALL OFFSET 1", " FETCH FIRST 4 ROWS WITH TIES", " OFFSET 1 FETCH NEXT 3 ROWS ONLY", " LIMIT 0", " LIMIT 2 + 2", " LIMIT 9223372036854775807 OFFSET 7")
+	return g.pick("", "", " LIMIT 3", " LIMIT 5 OFFSET 2", " OFFSET 4", " LIMIT ALL OFFSET 1", " FETCH FIRST 4 ROWS WITH TIES",
+		" OFFSET 1 FETCH NEXT 3 ROWS ONLY", " LIMIT 0", " LIMIT 2 + 2", " LIMIT 9223372036854775807 OFFSET 7")
 }
 
 func (g *finishGenerator) window() string {
@@ -375,7 +394,8 @@ func (g *finishGenerator) window() string {
 	call := g.pick("row_number()", "rank()", "sum(i)", "lag(u)", "first_value(n)", "count(*)", "ntile(3)")
 	targets := g.pick("f.user_id, id", "f.*", "*")
 	if g.chance(30) {
-		return "SELECT " + targets + ", " + call + " OVER w, max(c) OVER (PARTITION BY g) FROM facts f WINDOW w AS (" + over + ") ORDER BY f.user_id, f.id" + g.limit()
+		return "SELECT " + targets + ", " + call + " OVER w, max(c) OVER (PARTITION BY g) FROM facts f WINDOW w AS (" + over + ") ORDER BY f.user_id, f.id" +
+			g.limit()
 	}
 	return "SELECT " + targets + ", " + call + " OVER (" + over + ") AS o FROM facts f WHERE b OR g > 0 ORDER BY f.user_id, f.id" + g.limit()
 }
@@ -389,7 +409,8 @@ func (g *finishGenerator) ranked() string {
 	if g.chance(15) {
 		call = "row_number() OVER (ORDER BY " + by + ", f.user_id, f.id)"
 	}
-	sql := "SELECT f.user_id, f.id, " + call + " AS o, " + g.pick(value, "u") + " AS e FROM facts f" + g.pick("", " WHERE b") + " WINDOW w AS (ORDER BY " + by + ") ORDER BY " +
+	sql := "SELECT f.user_id, f.id, " + call + " AS o, " + g.pick(value, "u") + " AS e FROM facts f" + g.pick("", " WHERE b") + " WINDOW w AS (ORDER BY " +
+		by + ") ORDER BY " +
 		g.pick(by, by, by, by+", g", "o", "3 DESC", "e", value+" DESC")
 	if g.chance(15) {
 		return "SELECT count(*), sum(id), max(o) FROM (" + sql + " FETCH FIRST 3 ROWS WITH TIES) x"
@@ -410,7 +431,8 @@ func (g *finishGenerator) values() string {
 		return "SELECT " + list + " FROM " + g.from()
 	}
 	by := g.scalar()
-	return "SELECT " + by + " AS k, " + list + " FROM " + g.from() + " GROUP BY " + g.pick("1", "k", by, "ROLLUP ("+by+")") + g.pick("", "", " HAVING count(*) > 2") + g.order(3)
+	return "SELECT " + by + " AS k, " + list + " FROM " + g.from() + " GROUP BY " + g.pick("1", "k", by, "ROLLUP ("+by+")") +
+		g.pick("", "", " HAVING count(*) > 2") + g.order(3)
 }
 
 // byKey has groups, windows or DISTINCT, which keep the shard keys apart or only seem to.
@@ -419,20 +441,25 @@ func (g *finishGenerator) byKey() string {
 		return g.pick("f.user_id", "f.user_id", "f.user_id", "e.user_id", "f.user_id % 2", "f.g", "coalesce(e.user_id, 0)")
 	}
 	k, other := key(), key()
-	from := " FROM " + g.pick("facts f LEFT JOIN tasks e ON e.user_id = f.user_id", "facts f JOIN tasks e ON e.user_id = f.user_id", "tasks e LEFT JOIN facts f ON e.user_id = f.user_id",
+	from := " FROM " + g.pick("facts f LEFT JOIN tasks e ON e.user_id = f.user_id", "facts f JOIN tasks e ON e.user_id = f.user_id",
+		"tasks e LEFT JOIN facts f ON e.user_id = f.user_id",
 		"facts f, LATERAL (SELECT f.user_id WHERE f.b) e", "facts f LEFT JOIN LATERAL (SELECT f.user_id WHERE f.b) e ON true")
 	inner := "SELECT " + g.pick(
-		k+" AS k, count(*) AS n"+from+" GROUP BY "+g.pick("1", "k", "k, f.b", "ROLLUP (k)", "f.b, "+other+", 1", "k, CUBE (f.b)")+g.pick("", " HAVING count(*) > 1"),
+		k+" AS k, count(*) AS n"+from+" GROUP BY "+g.pick("1", "k", "k, f.b", "ROLLUP (k)", "f.b, "+other+", 1", "k, CUBE (f.b)")+
+			g.pick("", " HAVING count(*) > 1"),
 		"DISTINCT "+k+" AS k, f.s AS n"+from,
 		other+" AS k, sum(f.s) OVER (PARTITION BY "+k+") + count(*) OVER ("+g.pick("PARTITION BY "+k, "PARTITION BY "+other, "")+") AS n"+from,
-		k+" AS k, rank() OVER "+g.pick("w", "v", "(w ORDER BY f.i)", "o")+" AS n"+from+" WINDOW w AS (PARTITION BY "+k+"), v AS (w ORDER BY f.s), o AS (ORDER BY f.s)",
-		k+" AS k, "+g.pick("rank()", "sum(count(*))", "count(*)", "max(avg(f.i))")+" OVER w AS n"+from+" GROUP BY 1, f.b WINDOW w AS ("+g.pick("", "PARTITION BY f.b", "PARTITION BY "+k)+" ORDER BY sum(f.s))",
+		k+" AS k, rank() OVER "+g.pick("w", "v", "(w ORDER BY f.i)", "o")+" AS n"+from+" WINDOW w AS (PARTITION BY "+k+
+			"), v AS (w ORDER BY f.s), o AS (ORDER BY f.s)",
+		k+" AS k, "+g.pick("rank()", "sum(count(*))", "count(*)", "max(avg(f.i))")+" OVER w AS n"+from+" GROUP BY 1, f.b WINDOW w AS ("+
+			g.pick("", "PARTITION BY f.b", "PARTITION BY "+k)+" ORDER BY sum(f.s))",
 	)
 	return g.pick(
 		inner+g.order(2),
 		"SELECT n, count(*), count(DISTINCT k) FROM ("+inner+") x GROUP BY 1"+g.order(3),
 		"SELECT k, n FROM ("+inner+") x WHERE "+g.pick("n > 1", "k = 3", "k IN (1, 2, 3)")+g.order(2),
-		"WITH x AS ("+inner+") SELECT n, count(w.id) FROM "+g.pick("x LEFT JOIN users w", "x JOIN users w", "users w LEFT JOIN x")+" ON w.id = k GROUP BY n"+g.order(2),
+		"WITH x AS ("+inner+") SELECT n, count(w.id) FROM "+g.pick("x LEFT JOIN users w", "x JOIN users w", "users w LEFT JOIN x")+" ON w.id = k GROUP BY n"+
+			g.order(2),
 		"SELECT k, sum(n) FROM ("+inner+" UNION ALL SELECT user_id, 1 FROM tasks) x GROUP BY k"+g.order(2),
 	)
 }

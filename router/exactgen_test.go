@@ -29,7 +29,8 @@ func TestRandomQueriesAreExact(t *testing.T) {
 			t.Fatalf("statement %d of seed %d", i, *exactSeed)
 		}
 	}
-	t.Logf("%d of %d statements ran; %d broadcasts, %d repartitioned scans, %d sharded sources", ran, *exactCount, c.broadcast, c.repartitioned, c.shardedSources)
+	t.Logf("%d of %d statements ran; %d broadcasts, %d repartitioned scans, %d sharded sources", ran, *exactCount, c.broadcast, c.repartitioned,
+		c.shardedSources)
 	if c.broadcast < *exactCount/50 || c.repartitioned == 0 {
 		t.Errorf("only %d broadcasts and %d repartitioned scans in %d statements", c.broadcast, c.repartitioned, *exactCount)
 	}
@@ -210,7 +211,8 @@ func (g *generator) merge() string {
 		sql += " WHEN MATCHED" + g.pick("", " AND "+g.condition(both, 0)) + " THEN " + g.pick("DELETE", "UPDATE SET "+set+" = 'new'", "DO NOTHING")
 	}
 	if g.chance(50) || !strings.Contains(sql, "WHEN") {
-		sql += " WHEN NOT MATCHED" + g.pick("", " AND "+g.condition(visible, 0)) + " THEN " + g.pick("DO NOTHING", "INSERT (id, "+target[0].key+", "+set+") VALUES ("+id+", "+g.column(visible)+", 'more')")
+		sql += " WHEN NOT MATCHED" + g.pick("", " AND "+g.condition(visible, 0)) + " THEN " +
+			g.pick("DO NOTHING", "INSERT (id, "+target[0].key+", "+set+") VALUES ("+id+", "+g.column(visible)+", 'more')")
 	}
 	return sql
 }
@@ -253,7 +255,8 @@ func (g *generator) condition(visible []source, depth int) string {
 	case n < 60:
 		return "(" + g.column(visible) + ", " + g.column(visible) + ") = (" + g.column(visible) + ", 2)"
 	case n < 64:
-		return g.column(visible) + g.pick(" > 2", " IS NULL", " IS NOT NULL", " <> 5", " IS NOT DISTINCT FROM 3", " IS NOT DISTINCT FROM NULL", " IS DISTINCT FROM 3", " BETWEEN 2 AND 2", " = ALL (ARRAY[4])")
+		return g.column(visible) + g.pick(" > 2", " IS NULL", " IS NOT NULL", " <> 5", " IS NOT DISTINCT FROM 3", " IS NOT DISTINCT FROM NULL",
+			" IS DISTINCT FROM 3", " BETWEEN 2 AND 2", " = ALL (ARRAY[4])")
 	case n < 74:
 		return g.condition(visible, depth) + " AND " + g.condition(visible, depth)
 	case n < 82:

@@ -148,10 +148,12 @@ func TestOrderIsPostgreSQLs(t *testing.T) {
 		return string(b)
 	}
 	moment := func() string {
-		return fmt.Sprintf("%04d-%02d-%02d %02d:%02d:%02d.%s%s", 1+rng.IntN(3000), 1+rng.IntN(12), 1+rng.IntN(28), rng.IntN(24), rng.IntN(60), rng.IntN(60), digits(6), []string{"", " BC"}[rng.IntN(2)])
+		return fmt.Sprintf("%04d-%02d-%02d %02d:%02d:%02d.%s%s", 1+rng.IntN(3000), 1+rng.IntN(12), 1+rng.IntN(28), rng.IntN(24), rng.IntN(60), rng.IntN(60),
+			digits(6), []string{"", " BC"}[rng.IntN(2)])
 	}
 	numeric := func() string {
-		return sign() + digits(1+rng.IntN(12)) + []string{"", "." + digits(1+rng.IntN(12)), "." + strings.Repeat("0", rng.IntN(9)) + digits(3), "e" + sign() + digits(2)}[rng.IntN(4)]
+		return sign() + digits(1+rng.IntN(12)) +
+			[]string{"", "." + digits(1+rng.IntN(12)), "." + strings.Repeat("0", rng.IntN(9)) + digits(3), "e" + sign() + digits(2)}[rng.IntN(4)]
 	}
 	integer := func(bits int) func() string {
 		return func() string { return fmt.Sprint(int64(rng.Uint64()) >> (64 - bits + rng.IntN(bits))) }
@@ -169,9 +171,16 @@ func TestOrderIsPostgreSQLs(t *testing.T) {
 		{shardkey.OIDInt2, "int2", "0 -1 1 255 256 -256 32767 -32768", integer(16)},
 		{shardkey.OIDInt4, "int4", "0 -1 1 65536 -65536 2147483647 -2147483648", integer(32)},
 		{26, "oid", "0 1 2147483648 4294967295", func() string { return fmt.Sprint(rng.Uint32()) }},
-		{700, "float4", "0 -0 NaN Infinity -Infinity 1e-45 -1e-45 3.4028235e38 1.5", func() string { return sign() + digits(3) + "e" + sign() + fmt.Sprint(rng.IntN(30)) }},
-		{701, "float8", "0 -0 NaN Infinity -Infinity 5e-324 -5e-324 1.7976931348623157e308 1.5", func() string { return sign() + digits(3) + "e" + sign() + fmt.Sprint(rng.IntN(300)) }},
-		{1700, "numeric", "0 -0 0.000 1 1.0 1.000000 -1 -1.0 NaN Infinity -Infinity 10000 9999 9999.9999 10000.0001 0.0001 0.00010 0.00001 -0.0001 100000000 1e100 -1e100 1e-100 -1e-100 12345.6789 12345.67", numeric},
+		{
+			700, "float4", "0 -0 NaN Infinity -Infinity 1e-45 -1e-45 3.4028235e38 1.5",
+			func() string { return sign() + digits(3) + "e" + sign() + fmt.Sprint(rng.IntN(30)) },
+		},
+		{
+			701, "float8", "0 -0 NaN Infinity -Infinity 5e-324 -5e-324 1.7976931348623157e308 1.5",
+			func() string { return sign() + digits(3) + "e" + sign() + fmt.Sprint(rng.IntN(300)) },
+		},
+		{1700, "numeric", "0 -0 0.000 1 1.0 1.000000 -1 -1.0 NaN Infinity -Infinity 10000 9999 9999.9999 10000.0001 0.0001 0.00010 0.00001 " +
+			"-0.0001 100000000 1e100 -1e100 1e-100 -1e-100 12345.6789 12345.67", numeric},
 		{shardkey.OIDText, `text COLLATE "C"`, "a A b B aa ab a_ ä z", text},
 		{shardkey.OIDText, "text", "a A b B aa ab a_ ä z", func() string { // the server's locale is C.UTF-8
 			b := make([]rune, 1+rng.IntN(3))
@@ -183,12 +192,16 @@ func TestOrderIsPostgreSQLs(t *testing.T) {
 			return string(b)
 		}},
 		{shardkey.OIDVarchar, `varchar COLLATE "POSIX"`, "a A b B aa ab a_ ä z", text},
-		{1082, "date", "infinity -infinity 2000-01-01 1999-12-31 4713-01-01BC 5874897-12-31", func() string { return strings.Replace(moment(), " ", "T", 1)[:10] }},
+		{
+			1082, "date", "infinity -infinity 2000-01-01 1999-12-31 4713-01-01BC 5874897-12-31",
+			func() string { return strings.Replace(moment(), " ", "T", 1)[:10] },
+		},
 		{1083, "time", "00:00 24:00 23:59:59.999999 12:00", func() string { return moment()[11:26] }},
 		{1114, "timestamp", "infinity -infinity 2000-01-01 1999-12-31T23:59:59.999999 4713-01-01BC 294276-12-31", moment},
 		{1184, "timestamptz", "infinity -infinity 2000-01-01 1999-12-31T23:59:59.999999 4713-01-02BC 294276-12-30", moment},
 		{
-			shardkey.OIDUUID, "uuid", "00000000-0000-0000-0000-000000000000 ffffffff-ffff-ffff-ffff-ffffffffffff 7fffffff-ffff-ffff-ffff-ffffffffffff 80000000-0000-0000-0000-000000000000",
+			shardkey.OIDUUID, "uuid", "00000000-0000-0000-0000-000000000000 ffffffff-ffff-ffff-ffff-ffffffffffff " +
+				"7fffffff-ffff-ffff-ffff-ffffffffffff 80000000-0000-0000-0000-000000000000",
 			func() string { return fmt.Sprintf("%08x-0000-4000-8000-%012x", rng.Uint32(), rng.Uint32()) },
 		},
 	} {
@@ -202,7 +215,12 @@ func TestOrderIsPostgreSQLs(t *testing.T) {
 		for _, by := range []struct {
 			order string
 			key   SortKey
-		}{{"", SortKey{}}, {"DESC", SortKey{Desc: true, NullsFirst: true}}, {"NULLS FIRST", SortKey{NullsFirst: true}}, {"DESC NULLS LAST", SortKey{Desc: true}}} {
+		}{
+			{"", SortKey{}},
+			{"DESC", SortKey{Desc: true, NullsFirst: true}},
+			{"NULLS FIRST", SortKey{NullsFirst: true}},
+			{"DESC NULLS LAST", SortKey{Desc: true}},
+		} {
 			m := &Merge{Keys: []SortKey{by.key}}
 			base, collation, found := strings.Cut(of.name, " COLLATE ")
 			if !found {

@@ -98,13 +98,15 @@ func (g *relationGenerator) filter(outer related, depth int) string {
 		keyed += " AND " + g.summary(t, depth-1) + " > 1"
 	}
 	if n := g.number(outer); g.chance(25) {
-		other := g.pick(n+" = 2", n+" IS NULL", g.number(outer)+" IN (1, 3)", n+" IN (SELECT user_id FROM events WHERE user_id = 5)", n+" IN (SELECT unnest('{4, NULL}'::int[]))")
+		other := g.pick(n+" = 2", n+" IS NULL", g.number(outer)+" IN (1, 3)", n+" IN (SELECT user_id FROM events WHERE user_id = 5)",
+			n+" IN (SELECT unnest('{4, NULL}'::int[]))")
 		return "(" + n + " IN (SELECT " + g.number(t) + " FROM " + from + " WHERE true" + keyed + ") OR " + other + ")"
 	}
 	if g.chance(50) {
 		return g.pick("", "", "NOT ") + "EXISTS (SELECT " + g.pick("*", "*", "1", "count(*)") + " FROM " + from + " WHERE " + g.link(t, outer) + keyed + ")"
 	}
-	return g.number(outer) + g.pick(" IN", " IN", " NOT IN") + " (SELECT " + g.number(t) + " FROM " + from + " WHERE true" + keyed + g.pick("", "", " ORDER BY 1 LIMIT 9") + ")"
+	return g.number(outer) + g.pick(" IN", " IN", " NOT IN") + " (SELECT " + g.number(t) + " FROM " + from + " WHERE true" + keyed +
+		g.pick("", "", " ORDER BY 1 LIMIT 9") + ")"
 }
 
 // join is a join to outer. It also returns what the join makes visible.
@@ -120,11 +122,13 @@ func (g *relationGenerator) join(outer related, depth int) (string, related) {
 		return g.pick(" RIGHT JOIN ", " FULL JOIN ") + from + " ON " + n + " = " + g.number(outer), t
 	case 2:
 		x.numbers = []string{"k", "k", "n"}
-		return kind + "(SELECT " + n + " AS k, count(*) AS n FROM " + from + " GROUP BY 1" + g.pick("", "", " ORDER BY 1 LIMIT 3") + ") " + x.name + " ON " + g.link(x, outer), x
+		return kind + "(SELECT " + n + " AS k, count(*) AS n FROM " + from + " GROUP BY 1" + g.pick("", "", " ORDER BY 1 LIMIT 3") + ") " + x.name + " ON " +
+			g.link(x, outer), x
 	case 3:
 		other, u := g.table(len(relatedTables))
 		query := g.pick("SELECT "+n+" AS k FROM "+from+g.pick(" UNION ALL ", " EXCEPT ")+"SELECT "+g.number(u)+" FROM "+other,
-			"SELECT "+g.pick(n, g.number(u))+" AS k FROM "+from+" LEFT JOIN "+other+" ON "+t.name+"."+t.numbers[0]+" = "+u.name+"."+u.numbers[0]+" AND "+g.number(u)+" > 3")
+			"SELECT "+g.pick(n, g.number(u))+" AS k FROM "+from+" LEFT JOIN "+other+" ON "+t.name+"."+t.numbers[0]+" = "+u.name+"."+u.numbers[0]+" AND "+
+				g.number(u)+" > 3")
 		return kind + "(" + query + ") " + x.name + " ON " + g.link(x, outer), x
 	case 4:
 		return kind + "(SELECT " + g.pick("*", "DISTINCT *", "*, rank() OVER (ORDER BY "+n+")") + " FROM " + from + ") " + t.name + " ON " + g.link(t, outer), t
@@ -164,7 +168,8 @@ func (g *relationGenerator) statement() string {
 		where += " AND " + g.filter(last, 1)
 	}
 	if g.chance(25) { // the rows that tie are equal
-		return fmt.Sprintf("%sSELECT %s AS o FROM %s%s ORDER BY %s%s LIMIT 4%s", with, first, from, where, g.pick("1", "o", first), g.pick("", " DESC"), g.pick("", " OFFSET 2"))
+		return fmt.Sprintf("%sSELECT %s AS o FROM %s%s ORDER BY %s%s LIMIT 4%s", with, first, from, where, g.pick("1", "o", first), g.pick("", " DESC"),
+			g.pick("", " OFFSET 2"))
 	}
 	return with + "SELECT " + targets + " FROM " + from + where
 }

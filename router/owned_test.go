@@ -134,7 +134,8 @@ func TestOwnedPosition(t *testing.T) {
 	env := &Env{ID: 1, SearchPath: []string{"public"}, StdStrings: true}
 	for _, sql := range []string{
 		"SELECT 'é', u.* FROM users AS u WHERE name = 'ü' AND id > 5", "TABLE users", "UPDATE users SET name = 'é' WHERE name = 'ü' RETURNING id",
-		"DELETE FROM users", "COPY users (id, name) TO STDOUT WITH (FORMAT csv)", "SELECT name FROM users WHERE name = 'ü' UNION ALL SELECT title FROM projects p WHERE id > 5",
+		"DELETE FROM users", "COPY users (id, name) TO STDOUT WITH (FORMAT csv)",
+		"SELECT name FROM users WHERE name = 'ü' UNION ALL SELECT title FROM projects p WHERE id > 5",
 	} {
 		var sc Scratch
 		tpl, err := r.Template(testSnapshot(t), env, sql, &sc)

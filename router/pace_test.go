@@ -14,7 +14,12 @@ func TestPace(t *testing.T) {
 		from, to time.Duration
 	}{
 		{"a report", []time.Duration{80 * time.Millisecond, 120 * time.Millisecond}, 75 * time.Millisecond, 110 * time.Millisecond},
-		{"a read by key that waits at times", []time.Duration{time.Millisecond, time.Millisecond, time.Millisecond, 15 * time.Millisecond}, 0, 4 * time.Millisecond},
+		{
+			"a read by key that waits at times",
+			[]time.Duration{time.Millisecond, time.Millisecond, time.Millisecond, 15 * time.Millisecond},
+			0,
+			4 * time.Millisecond,
+		},
 		{"a read by key that was slow at first", append([]time.Duration{time.Second}, make([]time.Duration, 99)...), 0, light},
 	} {
 		var p Pace

@@ -117,7 +117,8 @@ func testTemporaries() *topology.Temporaries {
 	}
 	add("stage", topology.Temporary, topology.Column{Name: "id", Type: shardkey.OIDInt8}, topology.Column{Name: "email", Type: shardkey.OIDText})
 	add("countries", topology.Temporary, topology.Column{Name: "code", Type: shardkey.OIDText})
-	add("five", topology.View, topology.Column{Name: "id", Type: shardkey.OIDInt8}).Definition = "SELECT users.id FROM public.users WHERE (users.name = 'five'::text);"
+	five := add("five", topology.View, topology.Column{Name: "id", Type: shardkey.OIDInt8})
+	five.Definition = "SELECT users.id FROM public.users WHERE (users.name = 'five'::text);"
 	add("numbers", topology.Other).Sequence = true
 	return found
 }
@@ -147,7 +148,20 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 	for _, f := range []struct {
 		on   bool
 		name string
-	}{{t.Traits.Write, "write"}, {t.Traits.Returns, "returns"}, {t.Traits.Schema, "schema"}, {t.Traits.Temporary, "temporary"}, {t.State.AltersTemporary, "alters"}, {t.State.DropsAtCommit, "passing"}, {t.Traits.First, "first"}, {t.State.Pin, "pin"}, {t.State.CallsSetConfig(), "config"}, {t.Traits.Block, "block"}, {change.Roles, "roles"}, {t.Routing.Combine, "combine"}} {
+	}{
+		{t.Traits.Write, "write"},
+		{t.Traits.Returns, "returns"},
+		{t.Traits.Schema, "schema"},
+		{t.Traits.Temporary, "temporary"},
+		{t.State.AltersTemporary, "alters"},
+		{t.State.DropsAtCommit, "passing"},
+		{t.Traits.First, "first"},
+		{t.State.Pin, "pin"},
+		{t.State.CallsSetConfig(), "config"},
+		{t.Traits.Block, "block"},
+		{change.Roles, "roles"},
+		{t.Routing.Combine, "combine"},
+	} {
 		if f.on {
 			words = append(words, f.name)
 		}
@@ -195,7 +209,8 @@ func describe(snap *topology.Snapshot, t *Template, args *Args) string {
 		note("filled", f.Insert, true)
 	}
 	if c := t.Utility.Copy; c != nil {
-		note("copy", fmt.Sprintf("from=%v columns=%d key=%d format=%d delimiter=%q null=%q quote=%q escape=%q header=%v", c.From, c.Columns, c.Key, c.Format, c.Delimiter, c.Null, c.Quote, c.Escape, c.HeaderLines > 0), true)
+		note("copy", fmt.Sprintf("from=%v columns=%d key=%d format=%d delimiter=%q null=%q quote=%q escape=%q header=%v", c.From, c.Columns, c.Key, c.Format,
+			c.Delimiter, c.Null, c.Quote, c.Escape, c.HeaderLines > 0), true)
 	}
 	if c := t.Utility.Copy; c != nil {
 		note("nowhere", true, c.Nowhere)

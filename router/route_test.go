@@ -252,13 +252,23 @@ func TestPieces(t *testing.T) {
 			{0, "INSERT INTO users (id, email) VALUES (2, 'c')", nil, []int{1}, origin{}},
 			{3, "INSERT INTO users (id, email) VALUES (1, 'a, (b)'), (1, ')')", nil, []int{0, 2}, origin{}},
 		}},
-		{"/* VALUES (0) */ WITH values AS (SELECT 1), x(a) AS (VALUES (7)) INSERT INTO users AS values (id, email) VALUES (2, (SELECT max('x'))), (1, 'y') ON CONFLICT (id) DO UPDATE SET email = (VALUES ('q')) ;", nil, []Piece{
-			{0, "/* VALUES (0) */ WITH values AS (SELECT 1), x(a) AS (VALUES (7)) INSERT INTO users AS values (id, email) VALUES (2, (SELECT max('x'))) ON CONFLICT (id) DO UPDATE SET email = (VALUES ('q')) ;", nil, []int{0}, origin{}},
-			{3, "/* VALUES (0) */ WITH values AS (SELECT 1), x(a) AS (VALUES (7)) INSERT INTO users AS values (id, email) VALUES (1, 'y') ON CONFLICT (id) DO UPDATE SET email = (VALUES ('q')) ;", nil, []int{1}, origin{}},
+		{"/* VALUES (0) */ WITH values AS (SELECT 1), x(a) AS (VALUES (7)) INSERT INTO users AS values (id, email) VALUES (2, (SELECT max('x'))), " +
+			"(1, 'y') ON CONFLICT (id) DO UPDATE SET email = (VALUES ('q')) ;", nil, []Piece{
+			{0, "/* VALUES (0) */ WITH values AS (SELECT 1), x(a) AS (VALUES (7)) INSERT INTO users AS values (id, email) VALUES (2, (SELECT " +
+				"max('x'))) ON CONFLICT (id) DO UPDATE SET email = (VALUES ('q')) ;", nil, []int{0}, origin{}},
+			{3, "/* VALUES (0) */ WITH values AS (SELECT 1), x(a) AS (VALUES (7)) INSERT INTO users AS values (id, email) VALUES (1, 'y') ON " +
+				"CONFLICT (id) DO UPDATE SET email = (VALUES ('q')) ;", nil, []int{1}, origin{}},
 		}},
 		{
 			"INSERT INTO users (id, email) VALUES ($1, $2), ($3, $4), ($5, $2) RETURNING id = $6",
-			paramList{{[]byte("1"), false, 0}, {[]byte("a"), false, 0}, {[]byte("2"), false, 0}, {[]byte("b"), false, 0}, {[]byte("5"), false, 0}, {[]byte("9"), false, 0}},
+			paramList{
+				{[]byte("1"), false, 0},
+				{[]byte("a"), false, 0},
+				{[]byte("2"), false, 0},
+				{[]byte("b"), false, 0},
+				{[]byte("5"), false, 0},
+				{[]byte("9"), false, 0},
+			},
 			[]Piece{
 				{0, "INSERT INTO users (id, email) VALUES ($1, $2) RETURNING id = $3", []int{2, 3, 5}, []int{1}, origin{}},
 				{1, "INSERT INTO users (id, email) VALUES ($1, $2) RETURNING id = $3", []int{4, 1, 5}, []int{2}, origin{}},

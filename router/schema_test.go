@@ -41,18 +41,22 @@ func testSchema() *topology.Schema {
 	serial := topology.Column{Name: "id", Type: shardkey.OIDInt8, NotNull: true, Default: topology.Volatile, Sequence: true, Draws: `"public"."tasks_id_seq"`}
 	created := topology.Column{Name: "created_at", Type: oidTimestamp, Default: topology.Stable}
 
-	users := add("public", "users", "id", key("id", shardkey.OIDInt8), column("email", shardkey.OIDText), column("name", shardkey.OIDText), column("country", shardkey.OIDText), created)
+	users := add("public", "users", "id", key("id", shardkey.OIDInt8), column("email", shardkey.OIDText), column("name", shardkey.OIDText),
+		column("country", shardkey.OIDText), created)
 	users.Primary = []string{"id"}
-	projects := add("public", "projects", "creator_user_id", key("id", shardkey.OIDInt8), key("creator_user_id", shardkey.OIDInt8), column("title", shardkey.OIDText), column("budget", oidNumeric))
+	projects := add("public", "projects", "creator_user_id", key("id", shardkey.OIDInt8), key("creator_user_id", shardkey.OIDInt8),
+		column("title", shardkey.OIDText), column("budget", oidNumeric))
 	projects.Primary = []string{"creator_user_id", "id"}
-	add("public", "events", "user_id", topology.Column{Name: "id", Type: shardkey.OIDUUID, NotNull: true, Default: topology.Volatile}, key("user_id", shardkey.OIDInt4), column("kind", shardkey.OIDText), created)
+	add("public", "events", "user_id", topology.Column{Name: "id", Type: shardkey.OIDUUID, NotNull: true, Default: topology.Volatile},
+		key("user_id", shardkey.OIDInt4), column("kind", shardkey.OIDText), created)
 	add("public", "notes", "user_id", key("id", shardkey.OIDInt8), key("user_id", shardkey.OIDText), column("body", shardkey.OIDText))
 	add("public", "sessions", "user_id", key("user_id", shardkey.OIDUUID), column("token", shardkey.OIDText))
 	add("public", "tasks", "user_id", serial, key("user_id", shardkey.OIDInt8), column("title", shardkey.OIDText))
 	number := serial
 	number.Name, number.Identity, number.Always = "user_id", true, true
 	add("public", "members", "user_id", number, column("x", shardkey.OIDText))
-	add("public", "defaults", "user_id", topology.Column{Name: "user_id", Type: shardkey.OIDUUID, NotNull: true, Default: topology.Volatile}, column("x", shardkey.OIDText)).KeyDefault = "gen_random_uuid()"
+	add("public", "defaults", "user_id", topology.Column{Name: "user_id", Type: shardkey.OIDUUID, NotNull: true, Default: topology.Volatile},
+		column("x", shardkey.OIDText)).KeyDefault = "gen_random_uuid()"
 	add("public", "audited", "user_id", key("user_id", shardkey.OIDInt8), column("x", shardkey.OIDText)).Triggers = true
 	add("public", "loose", "user_id", column("user_id", shardkey.OIDInt8), column("x", shardkey.OIDText))
 	add("public", "codes", "user_id", topology.Column{Name: "user_id", Type: shardkey.OIDVarchar, Length: 3, NotNull: true}, column("x", shardkey.OIDText))
@@ -61,17 +65,21 @@ func testSchema() *topology.Schema {
 	add("public", "remote_users", "", column("id", shardkey.OIDInt8)).Kind = topology.Other
 	add("public", "Odd Names", "user_id", key("user_id", shardkey.OIDInt8), column("Select", shardkey.OIDText))
 	add("app", "items", "user_id", key("user_id", shardkey.OIDInt8), column("sku", shardkey.OIDText))
-	countries := add("public", "countries", "", key("code", shardkey.OIDText), column("name", shardkey.OIDText), column("id", shardkey.OIDInt8), column("region", shardkey.OIDText))
+	countries := add("public", "countries", "", key("code", shardkey.OIDText), column("name", shardkey.OIDText), column("id", shardkey.OIDInt8),
+		column("region", shardkey.OIDText))
 	countries.Primary = []string{"code"}
 	add("public", "currencies", "", serial, column("code", shardkey.OIDText), created)
 	add("public", "watched", "", key("id", shardkey.OIDInt8), column("x", shardkey.OIDText)).Triggers = true
-	add("public", "pgbench_accounts", "aid", key("aid", shardkey.OIDInt4), column("bid", shardkey.OIDInt4), column("abalance", shardkey.OIDInt4), column("filler", 1042))
+	add("public", "pgbench_accounts", "aid", key("aid", shardkey.OIDInt4), column("bid", shardkey.OIDInt4), column("abalance", shardkey.OIDInt4),
+		column("filler", 1042))
 	add("public", "pgbench_branches", "", key("bid", shardkey.OIDInt4), column("bbalance", shardkey.OIDInt4))
 	broken := add("public", "broken", "", column("user_id", oidNumeric))
 	broken.Kind, broken.Problem = topology.Sharded, "shard key public.broken.user_id: type OID 1700 cannot be a shard key"
 
-	view("active_users", "SELECT u.id AS user_id, u.email FROM public.users u WHERE (u.name IS NOT NULL);", column("user_id", shardkey.OIDInt8), column("email", shardkey.OIDText))
-	view("user_totals", "SELECT p.creator_user_id AS uid, count(*) AS n FROM public.projects p GROUP BY p.creator_user_id;", column("uid", shardkey.OIDInt8), column("n", shardkey.OIDInt8))
+	view("active_users", "SELECT u.id AS user_id, u.email FROM public.users u WHERE (u.name IS NOT NULL);", column("user_id", shardkey.OIDInt8),
+		column("email", shardkey.OIDText))
+	view("user_totals", "SELECT p.creator_user_id AS uid, count(*) AS n FROM public.projects p GROUP BY p.creator_user_id;", column("uid", shardkey.OIDInt8),
+		column("n", shardkey.OIDInt8))
 	view("country_names", "SELECT countries.name FROM public.countries;", column("name", shardkey.OIDText))
 	view("user_five", "SELECT users.id, users.email FROM public.users WHERE (users.id = 5);", column("id", shardkey.OIDInt8), column("email", shardkey.OIDText))
 	view("country_cache", "SELECT countries.name FROM public.countries;", column("name", shardkey.OIDText)).Stored = true
@@ -84,14 +92,18 @@ func testSchema() *topology.Schema {
 		}
 	}
 	builtin := topology.Function{Builtin: true, Volatility: topology.Immutable}
-	function(builtin, "lower", "upper", "length", "abs", "round", "md5", "hashtext", "btrim", "generate_series", "substring", "row_number", "rank", "lag", "mod")
+	function(builtin, "lower", "upper", "length", "abs", "round", "md5", "hashtext", "btrim", "generate_series", "substring", "row_number", "rank", "lag",
+		"mod")
 	builtin.SetOf = true
 	function(builtin, "unnest", "jsonb_array_elements")
 	builtin.SetOf, builtin.Aggregate = false, true
 	function(builtin, "count", "sum", "avg", "min", "max", "array_agg", "string_agg", "bool_and", "percentile_cont", "var_pop")
-	function(topology.Function{Builtin: true, Volatility: topology.Stable}, "now", "to_char", "date_trunc", "current_setting", "statement_timestamp", "pg_get_viewdef", "age", "format", "version", "txid_current_if_assigned")
-	function(topology.Function{Builtin: true, Volatility: topology.Volatile}, "random", "gen_random_uuid", "clock_timestamp", "pg_sleep", "nextval", "currval", "setval", "lastval",
-		"set_config", "pg_advisory_lock", "pg_advisory_unlock", "pg_advisory_xact_lock", "pg_try_advisory_lock", "pg_notify", "txid_current", "pg_terminate_backend", "pg_reload_conf",
+	function(topology.Function{Builtin: true, Volatility: topology.Stable}, "now", "to_char", "date_trunc", "current_setting", "statement_timestamp",
+		"pg_get_viewdef", "age", "format", "version", "txid_current_if_assigned")
+	function(topology.Function{Builtin: true, Volatility: topology.Volatile}, "random", "gen_random_uuid", "clock_timestamp", "pg_sleep", "nextval",
+		"currval", "setval", "lastval",
+		"set_config", "pg_advisory_lock", "pg_advisory_unlock", "pg_advisory_xact_lock", "pg_try_advisory_lock", "pg_notify", "txid_current",
+		"pg_terminate_backend", "pg_reload_conf",
 		"lo_import", "pg_read_file", "query_to_xml", "setseed", "pg_backend_pid")
 	function(topology.Function{Volatility: topology.Immutable}, "slug")
 	function(topology.Function{Volatility: topology.Stable}, "user_email")
@@ -105,7 +117,8 @@ func testSchema() *topology.Schema {
 		"everyone": "() RETURNS bigint LANGUAGE sql AS $$ SELECT count(*) FROM users $$",
 		"built":    "(t text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'DELETE FROM ' || t; END $$",
 		"in_c":     "(t text) RETURNS void LANGUAGE c AS 'lib', 'f'",
-		"give":     "(u bigint, v bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN UPDATE users SET name = 'x' WHERE id = u; UPDATE users SET name = 'y' WHERE id = v; END $$",
+		"give": "(u bigint, v bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN UPDATE users SET name = 'x' WHERE id = u; UPDATE users SET " +
+			"name = 'y' WHERE id = v; END $$",
 		"moved":    "(u bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN u := u + 1; DELETE FROM users WHERE id = u; END $$",
 		"enter":    "(u bigint) RETURNS void LANGUAGE plpgsql AS $$ BEGIN INSERT INTO projects (id, creator_user_id) VALUES (1, u); END $$",
 		"again":    "(u bigint) RETURNS void LANGUAGE sql AS $$ SELECT again(u + 1); DELETE FROM users WHERE id = u $$",

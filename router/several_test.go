@@ -21,7 +21,10 @@ func TestSeveral(t *testing.T) {
 		{"INSERT INTO users (id) VALUES (3), (4)", "its rows may belong to several shards", "Insert rows of one shard key at a time."},
 		{"UPDATE users SET name = 'x'", `no condition gives the shard key of "users" a value`, `Add one wherever it is read, such as "users"."id" = …`},
 		{"SELECT count(*) FROM active_users", `no condition gives the shard key of "u" a value`, `Add one wherever it is read, such as "u"."id" = …`},
-		{"SELECT * FROM users u JOIN projects p ON p.creator_user_id = u.id", `no condition gives the shard key of "p" a value`, `Add one wherever it is read, such as "p"."creator_user_id" = …`},
+		{
+			"SELECT * FROM users u JOIN projects p ON p.creator_user_id = u.id", `no condition gives the shard key of "p" a value`,
+			`Add one wherever it is read, such as "p"."creator_user_id" = …`,
+		},
 		{
 			"SELECT * FROM users u JOIN projects p ON p.title = u.name WHERE u.id = 3",
 			"its tables are not all joined by their shard keys", `Join them by "u"."id" = "p"."creator_user_id", and give one of these a value.`,

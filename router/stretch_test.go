@@ -16,7 +16,8 @@ import (
 	"shardproxy/topology"
 )
 
-// listStatement writes a statement with a list in the place of …. Each K of an item becomes a key of some shape, each V any value, each # a number, and each ? a parameter.
+// listStatement writes a statement with a list in the place of ….
+// Each K of an item becomes a key of some shape, each V any value, each # a number, and each ? a parameter.
 func listStatement(random *rand.Rand, frame, item string, items, variety int) string {
 	keys := []string{"#", "-#", "'#'", "#::bigint", "NULL", "?", "CAST(? AS int8)", "- /* , */ - #", "# + #"}
 	values := []string{"'a,#'", "NULL", "lower('(#')", "$$#)$$", "?", "? || ?", "ARRAY[#, #]::text", "DEFAULT"}

@@ -33,7 +33,8 @@ func TestConversionAgreesWithServer(t *testing.T) {
 		{"text", "hashtextextended", topology.KeyText, topology.Column{}},
 		{"bpchar", "hashbpcharextended", topology.KeyChar, topology.Column{}},
 	}
-	values := strings.Fields(`0 -0 0.00 5 -5 007 6.0 7.5 8.5 -2.5 .5 0.49 0.005 0.00001234 99.995 9999.5 10000 1E+2 1.50e1 12e-1 1e15 1e23 0.1 1234567.89 16777217
+	values := strings.Fields(`0 -0 0.00 5 -5 007 6.0 7.5 8.5 -2.5 .5 0.49 0.005 0.00001234 99.995 9999.5 10000 1E+2 1.50e1 12e-1 1e15 1e23 0.1 ` +
+		`1234567.89 16777217
 		0.30000000000000004 9007199254740991 9007199254740993 9223372036854775807 9223372036854775807.5 -9223372036854775808.4 NaN Infinity -inf
 		A0EEBC999C0B4EF8BB6D6BB9BD380A11`)
 	for name, oid := range map[string]uint32{"numeric": OIDNumeric, "float4": oidFloat4, "float8": oidFloat8, "int8": OIDInt8, "uuid": OIDUUID} {

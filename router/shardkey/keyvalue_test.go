@@ -120,7 +120,10 @@ func TestKeyInputAgreesWithServer(t *testing.T) {
 	s := pgtest.Shared(t)
 	conn := s.Connect(t, s.CreateDatabase(t))
 	rapid.Check(t, func(t *rapid.T) {
-		digits := rapid.SliceOfN(rapid.SampledFrom([]string{"0", "1", "9", "42", "922337203685477580", "7", "8", "-", "+", " ", "\t", "\v", "\n", "_", "x", "0x", ".", "e", "\u00a0"}), 0, 5)
+		digits := rapid.SliceOfN(rapid.SampledFrom([]string{
+			"0", "1", "9", "42", "922337203685477580", "7", "8", "-", "+", " ", "\t", "\v", "\n", "_", "x",
+			"0x", ".", "e", "\u00a0",
+		}), 0, 5)
 		text := strings.Join(digits.Draw(t, "int"), "")
 		var v int64
 		err := conn.QueryRow(t.Context(), "SELECT $1::text::int8", pgx.QueryExecModeSimpleProtocol, text).Scan(&v)
@@ -133,7 +136,10 @@ func TestKeyInputAgreesWithServer(t *testing.T) {
 			t.Fatalf("%q is not known, the server reads %d", text, v)
 		}
 
-		hex := rapid.SliceOfN(rapid.SampledFrom([]string{"a0ee", "BC99", "00", "1", "-", "{", "}", " ", "g", "0123456789abcdef0123456789abcdef", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"}), 1, 16)
+		hex := rapid.SliceOfN(rapid.SampledFrom([]string{
+			"a0ee", "BC99", "00", "1", "-", "{", "}", " ", "g", "0123456789abcdef0123456789abcdef",
+			"a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11",
+		}), 1, 16)
 		text = strings.Join(hex.Draw(t, "uuid"), "")
 		var id [16]byte
 		err = conn.QueryRow(t.Context(), "SELECT $1::text::uuid", pgx.QueryExecModeSimpleProtocol, text).Scan(&id)

@@ -75,18 +75,26 @@ func FuzzGuard(f *testing.F) {
 // TestGuardCountsWhatTheParserNests wraps an expression in random constructs, with others beside it.
 func TestGuardCountsWhatTheParserNests(t *testing.T) {
 	wraps := []string{
-		"(%s)", "-(%s)", "%s + 1", "1 * %s", "%s::int", "(%s)[1]", "a[%s]", "ARRAY[1, %s]", "f(a, %s)", "CASE WHEN a THEN 1 WHEN %s THEN 2 END", "CASE WHEN a AND b THEN %s END", "CASE %s WHEN b THEN 1 ELSE 2 END",
-		"a AND %s", "%s OR a", "a AND %s OR b", "NOT %s", "(%s) IS NULL", "(%s) IN (1, 2)", "a IN (1, %s)", "(%s) BETWEEN 1 AND 2", "a BETWEEN 1 AND (%s)", "(%s) LIKE 'x'", "(%s) COLLATE \"C\"", "(%s) AT TIME ZONE 'UTC'",
-		"(SELECT %s)", "(SELECT 1, %s, 2 FROM a, b)", "(SELECT 1 FROM a WHERE %s)", "(SELECT 1 FROM a JOIN b ON c JOIN d ON %s)", "(SELECT 1 FROM (SELECT %s) x)", "(SELECT 1, 2 UNION SELECT %s, 2 UNION SELECT 3, 4)", "(WITH w AS (SELECT %s) SELECT 1)",
-		"(VALUES (1, 2), (3, %s))", "EXISTS (SELECT %s)", "a = ANY (SELECT %s)", "sum(a) OVER (PARTITION BY a, %s ORDER BY b)", "count(*) FILTER (WHERE %s)", "ROW(1, %s)", "(%s).b.c", "coalesce(%s, 1)", "json_object('a' VALUE %s)", "x.end + %s",
-		"xmlelement(name a, %s)", "(SELECT 1 FROM a ORDER BY %s LIMIT 1)", "(SELECT 1 FROM f(%s) AS x(y))", "(SELECT 1 GROUP BY GROUPING SETS ((a), (%s)))", "(SELECT 1 FROM a WINDOW w AS (ORDER BY %s))",
+		"(%s)", "-(%s)", "%s + 1", "1 * %s", "%s::int", "(%s)[1]", "a[%s]", "ARRAY[1, %s]", "f(a, %s)", "CASE WHEN a THEN 1 WHEN %s THEN 2 END",
+		"CASE WHEN a AND b THEN %s END", "CASE %s WHEN b THEN 1 ELSE 2 END",
+		"a AND %s", "%s OR a", "a AND %s OR b", "NOT %s", "(%s) IS NULL", "(%s) IN (1, 2)", "a IN (1, %s)", "(%s) BETWEEN 1 AND 2", "a BETWEEN 1 AND (%s)",
+		"(%s) LIKE 'x'", "(%s) COLLATE \"C\"", "(%s) AT TIME ZONE 'UTC'",
+		"(SELECT %s)", "(SELECT 1, %s, 2 FROM a, b)", "(SELECT 1 FROM a WHERE %s)", "(SELECT 1 FROM a JOIN b ON c JOIN d ON %s)",
+		"(SELECT 1 FROM (SELECT %s) x)", "(SELECT 1, 2 UNION SELECT %s, 2 UNION SELECT 3, 4)", "(WITH w AS (SELECT %s) SELECT 1)",
+		"(VALUES (1, 2), (3, %s))", "EXISTS (SELECT %s)", "a = ANY (SELECT %s)", "sum(a) OVER (PARTITION BY a, %s ORDER BY b)", "count(*) FILTER (WHERE %s)",
+		"ROW(1, %s)", "(%s).b.c", "coalesce(%s, 1)", "json_object('a' VALUE %s)", "x.end + %s",
+		"xmlelement(name a, %s)", "(SELECT 1 FROM a ORDER BY %s LIMIT 1)", "(SELECT 1 FROM f(%s) AS x(y))", "(SELECT 1 GROUP BY GROUPING SETS ((a), (%s)))",
+		"(SELECT 1 FROM a WINDOW w AS (ORDER BY %s))",
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		expression := "1"
 		for _, wrap := range rapid.SliceOfN(rapid.SampledFrom(wraps), 0, 40).Draw(t, "wraps") {
 			expression = strings.Replace(wrap, "%s", expression, 1)
 		}
-		sql := rapid.SampledFrom([]string{"SELECT %s", "SELECT 1 WHERE %s", "INSERT INTO t VALUES (1, %s)", "UPDATE t SET a = 1, b = %s", "CREATE VIEW v AS SELECT %s", "CREATE TABLE t (a int DEFAULT (%s), b int)"}).Draw(t, "statement")
+		sql := rapid.SampledFrom([]string{
+			"SELECT %s", "SELECT 1 WHERE %s", "INSERT INTO t VALUES (1, %s)", "UPDATE t SET a = 1, b = %s",
+			"CREATE VIEW v AS SELECT %s", "CREATE TABLE t (a int DEFAULT (%s), b int)",
+		}).Draw(t, "statement")
 		sql = strings.Replace(sql, "%s", expression, 1)
 		tree, err := pg_query.Parse(sql)
 		if err != nil {

@@ -53,7 +53,8 @@ func checkLiteral(t interface {
 func TestLiteralTextAgreesWithPostgreSQL(t *testing.T) {
 	for _, text := range []string{
 		"''", "'a'", "'it''s'", "''''", "'a'\n'b'", "'a''b'  \n\t 'c'\n'd'", `'a\b'`, `E'a\\b'`, `E'\'\''''`, `E'a\nb\tc\rd\be\ff\vg'`,
-		`E'\101\60\7'`, `E'\x41\x4\xg'`, `E'\u0041\U0001F600'`, `E'\ud83d\ude00'`, `E'\ud83d'`, `E'\ude00'`, `E'\ud83dx'`, `E'\ud83d\u0041'`, `E'\u00'`, `E'\U00110000'`, `E'\UFFFFFFFF'`,
+		`E'\101\60\7'`, `E'\x41\x4\xg'`, `E'\u0041\U0001F600'`, `E'\ud83d\ude00'`, `E'\ud83d'`, `E'\ude00'`, `E'\ud83dx'`, `E'\ud83d\u0041'`, `E'\u00'`,
+		`E'\U00110000'`, `E'\UFFFFFFFF'`,
 		`E'\0'`, `E'\x00'`, `E'\u0000'`, `E'\400'`, `E'\377'`, `E'\xc3\xa9'`, `E'\é'`, `E'\` + "\n" + `'`, `e'a'` + "\n" + `'\''`, `E''`,
 		"$$a'b$$", "$x$a$$b$y$c$x$", "$$$$", "'é'", "'\u00e9''\u00e9'",
 	} {
@@ -61,7 +62,10 @@ func TestLiteralTextAgreesWithPostgreSQL(t *testing.T) {
 		checkLiteral(t, sql, l)
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		body := strings.Join(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "''", `\\`, `\'`, `\n`, `\x4`, `\101`, `\u0041`, `\ud83d`, `\ude00`, "é", "'\n'", "1", `\8`}), 0, 10).Draw(t, "body"), "")
+		body := strings.Join(rapid.SliceOfN(rapid.SampledFrom([]string{
+			"a", "''", `\\`, `\'`, `\n`, `\x4`, `\101`, `\u0041`, `\ud83d`, `\ude00`, "é", "'\n'",
+			"1", `\8`,
+		}), 0, 10).Draw(t, "body"), "")
 		for _, open := range []string{"'", "E'"} {
 			sql := "SELECT " + open + body + "'"
 			lx := Lexer{SQL: sql, StdStrings: true, Pos: len("SELECT")}

@@ -19,7 +19,10 @@ func normalForm(sql string, std bool) (string, bool) {
 func TestNormaliseKeepsApart(t *testing.T) {
 	// Any two statements of one group have one key, any two of different groups have not.
 	groups := [][]string{
-		{"SELECT a FROM t WHERE b = 1", "select A from T where B = 2", "SELECT a  /* x */\nFROM t -- y\n WHERE b = 333 ;", "\tSELECT a FROM t WHERE b = 1 /* z */", "SELECT a FROM t/**/WHERE b = 1"},
+		{
+			"SELECT a FROM t WHERE b = 1", "select A from T where B = 2", "SELECT a  /* x */\nFROM t -- y\n WHERE b = 333 ;",
+			"\tSELECT a FROM t WHERE b = 1 /* z */", "SELECT a FROM t/**/WHERE b = 1",
+		},
 		{"SELECT a FROM t WHERE b = 1.0", "SELECT a FROM t WHERE b = 1e5", "SELECT a FROM t WHERE b = .5"},
 		{"SELECT a FROM t WHERE b = '1'", "SELECT a FROM t WHERE b = 'it''s'", "SELECT a FROM t WHERE b = 'a'\n'b'"},
 		{`SELECT a FROM t WHERE b = E'1'`, `SELECT a FROM t WHERE b = e'\''`},
@@ -108,7 +111,8 @@ func TestNormaliseKeepsApart(t *testing.T) {
 
 func TestNormaliseUncached(t *testing.T) {
 	for _, sql := range []string{
-		"", " ", ";", "1", "'a'", "'a' SELECT", "SET a = 1", "SHOW a", "EXPLAIN SELECT 1", "CREATE TABLE t (a int)", "DECLARE c CURSOR FOR SELECT 1", "FETCH 1 FROM c", "COPY t FROM STDIN",
+		"", " ", ";", "1", "'a'", "'a' SELECT", "SET a = 1", "SHOW a", "EXPLAIN SELECT 1", "CREATE TABLE t (a int)", "DECLARE c CURSOR FOR SELECT 1",
+		"FETCH 1 FROM c", "COPY t FROM STDIN",
 		"PREPARE a AS SELECT 1", "EXECUTE a(1)", "selects 1", "savepoints a", "SELECT 'open", "SELECT /* open", "SELECT \"open", "SELECT $a$open",
 		`SELECT U&'\0061'`, `SELECT U&"a"`, "SELECT 0x1F", "SELECT 1_000", "SELECT 12abc", "SELECT $1a", "SELECT \x01", "SELECT {", "SELECT \\x",
 		"SELECT 1; SELECT 2", "SELECT 1;;", "SELECT '" + strings.Repeat("x", maxTextBytes) + "'", "SELECT 1" + strings.Repeat(",1", maxKeyLiterals),
@@ -120,7 +124,10 @@ func TestNormaliseUncached(t *testing.T) {
 }
 
 func TestNormaliseAlwaysFindsLiterals(t *testing.T) {
-	for _, sql := range []string{"SET a = 1, 'b'", "SELECT 1; SELECT 'b'", "SELECT 0x1F, 1, 'b'", "EXECUTE a(1, 'b')", "SELECT 1, 'b', '" + strings.Repeat("x", maxTextBytes) + "'"} {
+	for _, sql := range []string{
+		"SET a = 1, 'b'", "SELECT 1; SELECT 'b'", "SELECT 0x1F, 1, 'b'", "EXECUTE a(1, 'b')",
+		"SELECT 1, 'b', '" + strings.Repeat("x", maxTextBytes) + "'",
+	} {
 		var sc Scratch
 		Normalise(&sc, sql, true, 0, 0)
 		if len(sc.Literals) < 2 || sql[sc.Literals[0].Start:sc.Literals[0].End] != "1" || sql[sc.Literals[1].Start:sc.Literals[1].End] != "'b'" {

@@ -44,7 +44,8 @@ func TestSplit(t *testing.T) {
 
 // whole are statements that PostgreSQL's grammar accepts, among them those that hold semicolons.
 var whole = []string{
-	"SELECT 1", "SELECT ';', $$;$$, \";\"", "/* a; */ SELECT 1 -- b;\n", "BEGIN", "END", "TABLE a", "SELECT 1 AS end", "SELECT 1 end", "SELECT begin, atomic FROM end_of",
+	"SELECT 1", "SELECT ';', $$;$$, \";\"", "/* a; */ SELECT 1 -- b;\n", "BEGIN", "END", "TABLE a", "SELECT 1 AS end", "SELECT 1 end",
+	"SELECT begin, atomic FROM end_of",
 	"CREATE FUNCTION f() RETURNS int LANGUAGE sql BEGIN ATOMIC SELECT 1; SELECT CASE WHEN a THEN b END; END",
 	"create or replace procedure p(a int) begin atomic insert into t values (1); select 1 end; select 2; end",
 	"CREATE OR REPLACE FUNCTION begin(atomic int) RETURNS int BEGIN ATOMIC END",
@@ -96,7 +97,10 @@ func TestSplitAgreesWithScanner(t *testing.T) {
 		}
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		pieces := rapid.SliceOfN(rapid.SampledFrom([]string{"SELECT ", "FROM ", ";", " ", "'a;'", "$$;$$", "/* ; */", "-- ;\n", "(1)", "E'\\';'", "\";\"", "+"}), 0, 12)
+		pieces := rapid.SliceOfN(rapid.SampledFrom([]string{
+			"SELECT ", "FROM ", ";", " ", "'a;'", "$$;$$", "/* ; */", "-- ;\n", "(1)", "E'\\';'", "\";\"",
+			"+",
+		}), 0, 12)
 		if err := check(strings.Join(pieces.Draw(t, "pieces"), "")); err != nil {
 			t.Fatal(err)
 		}

@@ -10,14 +10,20 @@ import (
 
 var fillings = []struct{ sql, want string }{
 	{"UPDATE t SET at = now() WHERE at < pg_catalog.NOW ( )", "UPDATE t SET at = @ WHERE at < @"},
-	{"SELECT now(), 1 AS localtime, t.current_date, mine.now(), 'now()' FROM t", `SELECT (SELECT @ AS "now"), 1 AS localtime, t.current_date, mine.now(), 'now()' FROM t`},
+	{
+		"SELECT now(), 1 AS localtime, t.current_date, mine.now(), 'now()' FROM t",
+		`SELECT (SELECT @ AS "now"), 1 AS localtime, t.current_date, mine.now(), 'now()' FROM t`,
+	},
 	{"SELECT extract(day FROM now()) FROM now(), now() n", `SELECT extract(day FROM (SELECT @ AS "now")) FROM @ AS "now", @ n`},
 	{"SELECT FROM a JOIN t ON at IS DISTINCT FROM now()", "SELECT FROM a JOIN t ON at IS DISTINCT FROM @"},
 	{"CALL p(LOCALTIME(2), 'now'::date)", "CALL p(CAST(@ AS pg_catalog.time(2)), @::date)"},
 	{"INSERT INTO t VALUES (1), (ARRAY[2, 3]) RETURNING a", `INSERT INTO t ("a", "at") VALUES (1, @), (ARRAY[2, 3], @) RETURNING a`},
 	{"INSERT INTO s.t AS x (at, a) VALUES (DEFAULT, DEFAULT)", "INSERT INTO s.t AS x (at, a) VALUES (@, DEFAULT)"},
 	{"INSERT INTO t DEFAULT VALUES", `INSERT INTO t ("at") VALUES (@)`},
-	{"INSERT INTO t (a) SELECT 1 AS limit ON CONFLICT (a) DO UPDATE SET at = DEFAULT", `INSERT INTO t (a, "at") SELECT 1 AS limit, @ ON CONFLICT (a) DO UPDATE SET at = @`},
+	{
+		"INSERT INTO t (a) SELECT 1 AS limit ON CONFLICT (a) DO UPDATE SET at = DEFAULT",
+		`INSERT INTO t (a, "at") SELECT 1 AS limit, @ ON CONFLICT (a) DO UPDATE SET at = @`,
+	},
 	{"INSERT INTO t (a) TABLE u", `INSERT INTO t (a, "at") SELECT *, @ FROM (TABLE u) AS shardproxy_rows`},
 	{"ALTER TABLE t ADD b date DEFAULT now() NOT NULL", "ALTER TABLE t ADD b date DEFAULT @ NOT NULL, ALTER COLUMN b SET DEFAULT now()"},
 	{"UPDATE t SET a = 'now', at = 'now' WHERE t.at < 'NOW()' OR 'now' > at", "UPDATE t SET a = 'now', at = @ WHERE t.at < @ OR @ > at"},
