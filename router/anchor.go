@@ -14,8 +14,8 @@ import (
 // be added that leaves rows out: see anchor.
 type spot struct {
 	v      *pg.RangeVar
-	target bool   // of UPDATE, DELETE or MERGE
-	merges bool   // of MERGE
+	target bool   // the table is the target of UPDATE, DELETE or MERGE
+	merges bool   // the statement is a MERGE
 	name   string // by which its columns are qualified
 	column string // the shard key
 }
@@ -231,7 +231,7 @@ func (t *tokens) joined(found *anchor) {
 	cases := 0
 	t.stretch(found, func() bool {
 		switch {
-		case t.is("on"): // that of a join in USING comes before
+		case t.is("on"): // the ON of a join within USING comes earlier
 			found.first = t.number + 1
 		case t.is("case"):
 			cases++
@@ -273,7 +273,7 @@ func (a *copyReader) copyAnchor(s *pg.CopyStmt, table *topology.Table) *anchor {
 	}
 	found := &anchor{std: a.env.StdStrings, cut: cutAll}
 	found.hash = a.schema.HashSQL(table, identifier(table.Name)+"."+identifier(table.KeyColumn()))
-	found.after = "(SELECT " + list + " FROM ONLY " + identifier(table.Schema) + "." + identifier(table.Name) + " WHERE "
+	found.after = "(SELECT " + list + " FROM ONLY " + table.SQL() + " WHERE "
 	found.tail = ")"
 	t := tokens{Lexer: sqltext.Lexer{SQL: a.sql, StdStrings: true}, number: -1}
 	if t.advance(); !t.copied(found) {

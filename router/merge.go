@@ -93,7 +93,7 @@ func (a *placer) mergeUnion(reach []map[*node]bool) *Merge {
 			return nil
 		}
 		for k := len(of.Alias.Colnames); k < i; k++ {
-			of.Alias.Colnames = append(of.Alias.Colnames, pg.MakeStrNode(fmt.Sprintf(columnMark, k+1)))
+			of.Alias.Colnames = append(of.Alias.Colnames, pg.MakeStrNode(fmt.Sprintf(columnAlias, k+1)))
 		}
 		n.GetSortBy().Node = collectedColumn(i - 1)
 	}
@@ -176,7 +176,7 @@ func (b *finalStepper) outputs() (list []*pg.Node) {
 	return list
 }
 
-// int8Target is what LIMIT and OFFSET make of an expression.
+// int8Target converts an expression to bigint, as LIMIT and OFFSET do.
 func int8Target(n *pg.Node) *pg.Node {
 	if n == nil {
 		n = exprOf("NULL")

@@ -2,13 +2,13 @@ package router
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
 	"shardproxy/router/script"
-	"shardproxy/router/sqltext"
 	"shardproxy/router/sqltree"
 )
 
@@ -26,17 +26,16 @@ type binding struct {
 	variable    string // differs from name for an alias and for $n
 }
 
-// fieldMark stands between the names of a record and of its field. No name has this character.
-const fieldMark = "\x00"
+// fieldSeparator stands between the names of a record and of its field. No name has this character.
+const fieldSeparator = "\x00"
 
 // plpgsql reads r.body. s is nil for DO.
 func (r *routine) plpgsql(s *pg.CreateFunctionStmt) {
-	if sqltext.Guard(r.body, true, sqltext.MaxTokensCeiling) != nil || strings.Count(strings.ToLower(r.body), "end") > script.BlocksMax {
-		r.unseen = "its body is too complex"
-		return
-	}
 	var err error
-	if r.tree, err = script.Parse(r.body); err != nil {
+	if r.tree, err = script.Parse(r.body); errors.Is(err, script.ErrTooComplex) {
+		r.unseen = err.Error()
+		return
+	} else if err != nil {
 		r.unseen = "its body cannot be read (" + err.Error() + ")"
 		return
 	}
@@ -51,14 +50,14 @@ func (r *routine) plpgsql(s *pg.CreateFunctionStmt) {
 		b.addVariables(label, "new", "old")
 	}
 	r.steps = b.statement(r.tree)
-	if strings.Contains(strings.ToLower(r.text), "use_variable") { // as an option of the body, or as a setting
+	if r.conflicts = cmp.Or(r.tree.Conflicts, r.conflicts); r.conflicts == "use_variable" {
 		b.opaque = cmp.Or(b.opaque, "a name in it may stand for a variable in place of a column")
 	}
 	if b.opaque != "" {
 		r.unseen, r.values, r.steps = b.opaque, nil, nil
 	}
 	for name, count := range r.variables {
-		if d, ok := r.declared[name]; ok && (count > 1 || d.aliasOf != nil) { // loops and cursors declare variables too
+		if _, ok := r.declared[name]; ok && count > 1 { // loops and cursors declare variables too
 			r.declare(name, declaration{})
 		}
 	}
@@ -86,7 +85,7 @@ func (b *stepBuilder) resolve(name []string) string {
 		b.opaque = cmp.Or(b.opaque, `its body cannot be read ("`+strings.Join(name, ".")+`" is not a known variable)`)
 	}
 	found := slices.Concat(plain, labelled)
-	return strings.Join(found[:min(2, len(found))], fieldMark)
+	return strings.Join(found[:min(2, len(found))], fieldSeparator)
 }
 
 // declaration notes a variable of a block, and the step that computes its first value.
@@ -98,6 +97,7 @@ func (b *stepBuilder) declaration(block *script.Stmt, v *script.Variable) {
 	}
 	switch {
 	case v.AliasFor != nil:
+		b.variables[v.Name]++
 		b.visible = append(b.visible, binding{block.Label, v.Name, b.resolve(v.AliasFor)})
 		return
 	case v.Cursor != nil:
@@ -108,10 +108,14 @@ func (b *stepBuilder) declaration(block *script.Stmt, v *script.Variable) {
 	case v.Default == nil:
 	case !v.RowType && v.Type != script.Record:
 		b.values = append(b.values, step{queries: treesOf(v.Default), into: []string{v.Name}, sets: []string{v.Name}})
-	case !b.trigger || block != b.tree || strings.Contains(strings.ReplaceAll(strings.ToLower(v.Default.SQL), "coalesce(", ""), "("):
+	case !b.trigger || block != b.tree || sqltree.Contains(v.Default.Tree, callsOrReads):
 		b.opaque = "it declares a record with a value" // a trigger may begin with a plain one, such as coalesce(NEW, OLD)
 	}
 	b.addVariables(block.Label, v.Name)
+}
+
+func callsOrReads(n *pg.Node) bool {
+	return n.GetFuncCall() != nil || isSubLink(n) || n.GetRangeVar() != nil
 }
 
 func (b *stepBuilder) list(list []*script.Stmt) (steps []step) {

@@ -39,7 +39,7 @@ func TestBodySteps(t *testing.T) {
 		{"BEGIN IMPORT FOREIGN SCHEMA x FROM SERVER y INTO z; CREATE PROCEDURE p() BEGIN ATOMIC SELECT 1; END; END", "", 2, false},
 	} {
 		r := readRoutine(functionWithBody(c.body))
-		sets := strings.ReplaceAll(strings.Join(setsOf(r.steps), " "), fieldMark, ".")
+		sets := strings.ReplaceAll(strings.Join(setsOf(r.steps), " "), fieldSeparator, ".")
 		if r.unseen != "" || sets != c.sets || len(r.queries()) != c.queries {
 			t.Errorf("%s: sets %q with %d queries (%s), want %q with %d", c.body, sets, len(r.queries()), r.unseen, c.sets, c.queries)
 		}
@@ -62,6 +62,7 @@ func TestUnseenBodies(t *testing.T) {
 		"BEGIN EXECUTE 'SELEKT'; END":                 "a statement in it cannot be read",
 		"BEGIN IF true THEN END; END":                 `syntax error at or near ";"`,
 		"DECLARE r record NOT NULL := g(); BEGIN END": "a record with a value",
+		"DECLARE r record := u FROM u; BEGIN END":     "a record with a value",
 		"#variable_conflict use_variable\nBEGIN END":  "in place of a column",
 		strings.Repeat("BEGIN ", script.BlocksMax+1):  "nested too deeply",
 	} {

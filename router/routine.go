@@ -25,16 +25,17 @@ type routine struct {
 	sets      bool           // it has a SET for another setting than the search path
 	trigger   bool           // it is the function of triggers
 	event     string         // see readTrigger
-	variables map[string]int // how many of its variables have each name
+	variables map[string]int // how many variables and aliases have each name
 	path      []string       // its own search path
-	paths     bool           // it has one
+	paths     bool           // the routine sets search_path
 	values    []step         // set variables where they are declared
 	steps     []step
-	unseen    string // why its text does not tell what it does, "" if it does
+	unseen    string // why the body cannot be analysed; "" if it can
 
-	procedure    bool // or DO
+	procedure    bool // also true for DO
 	body         string
 	tree         *script.Stmt // of a body in PL/pgSQL that can be parsed
+	conflicts    string       // as script.Routine.Conflicts, also from a SET clause
 	numbers      []int        // of each of params: the n of its name $n
 	declared     map[string]declaration
 	declaresLate bool // a declaration may be computed after a step: that of a cursor, or in an inner block
@@ -51,7 +52,7 @@ type step struct {
 	repeats bool    // a loop
 	hidden  bool    // its query is a text that EXECUTE runs: it does not see the variables
 	built   bool    // it runs SQL that is put together at run time
-	catches catches // of the handlers of a block
+	catches catches // the errors that the handlers of a block catch
 
 	deferrable *script.Stmt // its statement, if that gives no value to the rest of the body: then the proxy may run it for a trigger
 }
@@ -101,9 +102,12 @@ func readTrigger(definition, event string) *routine {
 		case "security":
 			r.definer = d.Arg.GetBoolean().GetBoolval()
 		case "set":
-			if set := d.Arg.GetVariableSetStmt(); settingName(set.GetName()) == "search_path" {
+			switch set := d.Arg.GetVariableSetStmt(); settingName(set.GetName()) {
+			case "search_path":
 				r.path, r.paths = settingValues(set.Args), true
-			} else {
+			case "plpgsql.variable_conflict":
+				r.sets, r.conflicts = true, strings.ToLower(sqltree.Last(settingValues(set.Args)))
+			default:
 				r.sets = true
 			}
 		}
@@ -115,7 +119,9 @@ func readTrigger(definition, event string) *routine {
 		r.unseen = `its search_path has "$user"`
 	case language == "sql" && s.SqlBody != nil:
 		r.path, r.paths = nil, true // all names in it have their schema
-		r.atomic(s.SqlBody)
+		for _, n := range script.Atomic(s.SqlBody) {
+			r.steps = append(r.steps, step{queries: []*pg.Node{n}})
+		}
 	case language == "sql":
 		r.sql(body)
 	case language == "plpgsql":
@@ -146,7 +152,7 @@ func (r *routine) readParameters(s *pg.CreateFunctionStmt, language string) {
 // sql reads a body in SQL.
 func (r *routine) sql(body string) {
 	if sqltext.Guard(body, true, sqltext.MaxTokensCeiling) != nil {
-		r.unseen = "its body is too complex"
+		r.unseen = script.ErrTooComplex.Error()
 		return
 	}
 	tree, err := pg.Parse(body)
@@ -156,20 +162,6 @@ func (r *routine) sql(body string) {
 	}
 	for _, s := range tree.Stmts {
 		r.steps = append(r.steps, step{queries: []*pg.Node{s.Stmt}, ordered: len(tree.Stmts) == 1 && !r.returns.GetSetof()})
-	}
-}
-
-// atomic reads the body of BEGIN ATOMIC … END, or of RETURN.
-func (r *routine) atomic(body *pg.Node) {
-	switch v := body.GetNode().(type) {
-	case *pg.Node_List:
-		for _, n := range v.List.Items {
-			r.atomic(n)
-		}
-	case *pg.Node_ReturnStmt:
-		r.steps = append(r.steps, step{queries: []*pg.Node{sqltree.Selecting(v.ReturnStmt.Returnval)}})
-	default:
-		r.steps = append(r.steps, step{queries: []*pg.Node{body}})
 	}
 }
 
