@@ -14,7 +14,8 @@ PREFIX ?= /usr/local
 
 # The three tiers of tests: make quick for every step, make test for every merge, make full for a release. Each has all tests of the tier before it.
 # make quick runs these packages, and of two large ones these tests.
-QUICK       = ./proxy/session ./proxy/execute ./proxy/output ./proxy/sequence ./proxy/copyin ./proxy/firing ./proxy/explain ./cmd/shardctl/... ./internal/manual ./internal/policy ./router/... ./topology ./topology/inspect ./operate/upgrade ./wire/...
+QUICK       = $(addprefix ./proxy/,$(QUICK_PARTS)) ./cmd/shardctl/... ./internal/manual ./internal/policy ./router/... ./topology ./topology/inspect ./operate/upgrade ./wire/...
+QUICK_PARTS = session copier dispatch constraints locate settings fanout branch replicas quota parameters attempt clients lane execute output sequence copyin firing explain
 QUICK_SKIP  = ^Test(.*AreExact|GuardedStatementsSurvive|UpdateSchema)$$
 QUICK_PROXY = ^Test(TwoPhaseForms|NextHolder.*|Notification.*|SettingOf.*|OursIsClosed|Pipeline.*)$$
 QUICK_E2E   = ^Test(Differential|RandomTransactions|Rights|Wire|WriteMatrix)$$/^([0-2][0-9]_|[^0-9])

@@ -63,7 +63,6 @@ const policy = `
 	shard/globalindex                                                   < proxy/transaction
 	wire topology proxy/backend proxy/transaction shard/fence           < proxy/replay
 	proxy/replay                                                        < proxy/cluster
-	proxy/replay                                                        < proxy/session
 	proxy/replay                                                        < admin
 	errgroup                                                            < internal/waves
 
@@ -81,24 +80,47 @@ const policy = `
 	wire topology router proxy/backend proxy/rowbuf                     < proxy/execute
 	wire topology router                                                < proxy/interpret
 	wire                                                                < proxy/output
-	proxy/output                                                        < proxy/session
 	wire topology router proxy/execute proxy/cluster                    < proxy/explain
-	proxy/explain                                                       < proxy/session
 	proxy/explain                                                       < operate/advice
 	wire topology router router/copydata proxy/backend proxy/cluster    < proxy/sequence
-	proxy/sequence                                                      < proxy/session
 	wire topology router router/copydata                                < proxy/copyin
-	proxy/copyin                                                        < proxy/session
 	topology                                                            < proxy/firing
-	proxy/firing                                                        < proxy/session
-	proxy/execute proxy/interpret proxy/rowbuf                          < proxy/session
-	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/session
-	proxy/cluster proxy/cluster/heat proxy/transaction                  < proxy/session
-	shard/marker changes/slots                                          < proxy/session
-	topology/inspect topology/gossip proxy/tracing                      < proxy/session
+
+	router topology wire proxy/backend proxy/output proxy/rowbuf                                                             < proxy/lane
+	router topology wire proxy/backend proxy/cluster proxy/output proxy/tracing topology/gossip                              < proxy/clients
+	router topology wire proxy/backend proxy/cluster proxy/execute proxy/output proxy/sequence proxy/transaction proxy/lane  < proxy/attempt
+	proxy/clients                                                                                                            < proxy/attempt
+	router topology wire proxy/backend proxy/cluster proxy/output proxy/transaction proxy/clients proxy/attempt              < proxy/parameters
+	router topology wire proxy/cluster proxy/rowbuf proxy/clients proxy/attempt proxy/parameters                             < proxy/quota
+	router topology proxy/backend proxy/cluster proxy/transaction shard/fence topology/inspect proxy/clients proxy/attempt   < proxy/replicas
+	proxy/parameters proxy/quota                                                                                             < proxy/replicas
+	router topology wire changes/slots proxy/backend proxy/cluster proxy/execute proxy/output proxy/replay proxy/transaction < proxy/branch
+	shard/fence shard/globalindex shard/marker topology/inspect proxy/lane proxy/clients proxy/attempt proxy/parameters      < proxy/branch
+	proxy/quota proxy/replicas                                                                                               < proxy/branch
+	router topology wire proxy/backend proxy/cluster proxy/execute proxy/output proxy/rowbuf shard/fence proxy/lane          < proxy/fanout
+	proxy/clients proxy/attempt proxy/branch                                                                                 < proxy/fanout
+	router topology wire proxy/backend proxy/cluster proxy/output proxy/transaction shard/globalindex proxy/lane             < proxy/settings
+	proxy/clients proxy/attempt proxy/parameters proxy/replicas proxy/branch proxy/fanout                                    < proxy/settings
+	router topology wire proxy/backend proxy/cluster proxy/execute proxy/sequence proxy/transaction shard/fence              < proxy/locate
+	shard/globalindex proxy/lane proxy/clients proxy/attempt proxy/parameters proxy/replicas proxy/branch proxy/fanout       < proxy/locate
+	router topology wire proxy/backend proxy/cluster proxy/execute proxy/firing proxy/output proxy/rowbuf proxy/transaction  < proxy/constraints
+	shard/fence shard/globalindex shard/marker proxy/lane proxy/clients proxy/attempt proxy/parameters proxy/branch          < proxy/constraints
+	proxy/fanout proxy/settings proxy/locate                                                                                 < proxy/constraints
+	router topology wire proxy/backend proxy/cluster proxy/execute proxy/explain proxy/output proxy/rowbuf proxy/sequence    < proxy/dispatch
+	proxy/transaction shard/fence shard/globalindex proxy/lane proxy/clients proxy/attempt proxy/parameters proxy/quota      < proxy/dispatch
+	proxy/replicas proxy/branch proxy/fanout proxy/settings proxy/locate proxy/constraints                                   < proxy/dispatch
+	router topology wire proxy/cluster proxy/copyin proxy/execute proxy/output proxy/sequence proxy/lane proxy/clients       < proxy/copier
+	proxy/attempt proxy/parameters proxy/quota proxy/replicas proxy/branch proxy/fanout proxy/locate proxy/constraints       < proxy/copier
+	proxy/dispatch                                                                                                           < proxy/copier
+	router topology wire proxy/backend proxy/cluster proxy/cluster/heat proxy/execute proxy/explain proxy/interpret          < proxy/session
+	proxy/output proxy/rowbuf proxy/sequence proxy/transaction shard/fence topology/inspect proxy/lane proxy/clients         < proxy/session
+	proxy/attempt proxy/parameters proxy/quota proxy/replicas proxy/branch proxy/fanout proxy/settings proxy/locate          < proxy/session
+	proxy/constraints proxy/dispatch proxy/copier                                                                            < proxy/session
+
 	wire topology router proxy/backend shard/globalindex shard/fence    < proxy/define
 	proxy/execute proxy/rowbuf                                          < proxy/define
 	proxy/session proxy/cluster shard/marker                            < proxy/define
+	proxy/clients proxy/attempt proxy/parameters                        < proxy
 	proxy/define                                                        < proxy
 	proxy/execute proxy/rowbuf                                          < proxy
 	wire wire/pgoutput topology topology/inspect                        < changes

@@ -55,6 +55,7 @@ type Retries struct {
 	Followed Followed
 }
 
+// Add counts an attempt that has failed by a map.
 func (r *Retries) Add(by topology.Epoch) {
 	if r.by != by {
 		r.by, r.Times = by, 0
@@ -62,6 +63,7 @@ func (r *Retries) Add(by topology.Epoch) {
 	r.Times++
 }
 
+// TooMany reports whether no further attempt by a map may follow.
 func (r *Retries) TooMany(by topology.Epoch) bool { return r.by == by && r.Times >= RefusalsMax }
 
 // MayRepeat reports whether the current statement, which failed with err, can run again without the client's noticing.

@@ -45,7 +45,7 @@ type StaleError struct {
 	Freed  bool // a copy was removed that was in the way: see constraints.Settler.clearWay
 	Undone bool // the shards have returned to a savepoint, so that the transaction goes on: see branch.Transaction.Savepointed
 
-	Relocated bool // the statement may have missed rows that have changed their shard: see followrows.go
+	Relocated bool // the statement may have missed rows that have changed their shard: see locate/followrows.go
 }
 
 func (e *StaleError) Error() string {

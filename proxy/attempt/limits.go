@@ -20,7 +20,7 @@ package attempt
 //	the same, by an id that no global index has          the same, from a savepoint             once                execute/upsert.go
 //	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once                session.runner.recall
 //	the shard that the proxy remembers                   all messages of the round
-//	rows may have changed their shard meanwhile          the statement, if it has changed       followsMax          followrows.go
+//	rows may have changed their shard meanwhile          the statement, if it has changed       followsMax          locate/followrows.go
 //	                                                     nothing or can be undone
 //	a replica                                            its messages, for the primary          once                session.rounds.retryOnPrimary
 //	a write has changed a global index unexpectedly, as  all messages of the round; their       once                session.rounds.restart

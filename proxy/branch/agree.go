@@ -48,7 +48,8 @@ func (s *Cuts) MustAgree() bool {
 	}
 	if n.first == nil {
 		n.first, n.Began, n.level = s.set.held.statement, s.client.Asked, s.params.Modes().Isolation
-		if n.Kept = n.level > parameters.ReadCommitted; n.Kept && (!s.reads.TakesCuts() || s.tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil })) {
+		if n.Kept = n.level > parameters.ReadCommitted; n.Kept &&
+			(!s.reads.TakesCuts() || s.tx.Has(func(e transaction.Logged) bool { return e.Snapshots != nil })) {
 			n.level = parameters.ReadCommitted
 		}
 	}
@@ -206,6 +207,7 @@ func (s *Cuts) ConfirmEntries() error {
 	return s.noteMissed(false)
 }
 
+// ErrMissedCrossing says that the snapshots of a transaction may disagree.
 var ErrMissedCrossing error = wire.Errorf(wire.CodeSerializationFailure,
 	"could not serialize access: a transaction over several shards has committed since the snapshot was taken").
 	WithHint("Run the transaction again.")

@@ -103,7 +103,10 @@ func (s *Home) Move(t *router.Template) {
 	}
 	if s.State.transactions++; s.State.transactions > homeTransactions {
 		was := s.AnyShard()
-		s.State = HomeState{Shard: s.NextUsable((was + 1) % topology.ShardID(len(s.client.Routes.Snap.Shards))), left: s.State.left | transaction.GroupOf(s.client.ShardName(was))}
+		s.State = HomeState{
+			Shard: s.NextUsable((was + 1) % topology.ShardID(len(s.client.Routes.Snap.Shards))),
+			left:  s.State.left | transaction.GroupOf(s.client.ShardName(was)),
+		}
 	}
 }
 
@@ -150,7 +153,8 @@ func (s *Home) TemporaryShard() topology.ShardID {
 	case s.set.On(topology.FirstShard) != nil:
 		return topology.FirstShard
 	case s.NextUsable(topology.FirstShard) != topology.FirstShard:
-	case s.cluster.Notified.Load(), 2*s.client.RouteTo(topology.FirstShard).Pool.Stats().Used < s.cluster.Live().Pools.Max && !s.client.Routes.Snap.MayHandOver(topology.FirstShard):
+	case s.cluster.Notified.Load(), 2*s.client.RouteTo(topology.FirstShard).Pool.Stats().Used < s.cluster.Live().Pools.Max &&
+		!s.client.Routes.Snap.MayHandOver(topology.FirstShard):
 		return topology.FirstShard
 	}
 	return s.AnyShard()

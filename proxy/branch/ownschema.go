@@ -98,7 +98,8 @@ func (s *Schema) recordFormer(ctx context.Context, first *Branch, tables []*topo
 	return err
 }
 
-// Look runs queries of the catalogs on a branch within the transaction, which they leave as it was. All of them are sent at once. For settings see inspect.Batch.
+// Look runs queries of the catalogs on a branch within the transaction, which they leave as it was. All of them are
+// sent at once. For settings see inspect.Batch.
 func (s *Schema) Look(b *Branch, settings string, queries ...string) ([][][]string, error) {
 	const savepoint = "shardproxy_schema"
 	settings = strings.TrimPrefix(settings+"; "+inspect.ReadSettings, "; ")
@@ -129,6 +130,7 @@ func (s *Schema) Current() *topology.Schema {
 	return s.stmt.Snap.Schema
 }
 
+// DoAll returns the SQL that runs blocks of PL/pgSQL.
 func DoAll(blocks []string) string {
 	list := make([]string, len(blocks))
 	for i, block := range blocks {

@@ -90,7 +90,8 @@ func (s *Schema) beginSteps(ctx context.Context, present []topology.ShardID, tak
 // Record notes steps that all branches of the transaction have run, or are about to.
 func (s *Schema) Record(steps ...*transaction.Step) {
 	if !s.tx.Replays() { // what the first shard has committed before may only be prepared on another one
-		steps = slices.Insert(steps, 0, transaction.Run("SELECT "+transaction.AwaitPartsCondition(transaction.GroupOf(s.client.ShardName(topology.FirstShard)))))
+		steps = slices.Insert(steps, 0,
+			transaction.Run("SELECT "+transaction.AwaitPartsCondition(transaction.GroupOf(s.client.ShardName(topology.FirstShard)))))
 	}
 	for _, step := range steps {
 		s.tx.Note(transaction.Logged{Step: step, Settings: s.params.Settings})

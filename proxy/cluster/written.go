@@ -27,7 +27,7 @@ type Written struct {
 type WrittenOn struct {
 	Any            Latest
 	Unkeyed        Latest // writes whose shard keys are not known, or that have none
-	End            WALEnd // position of the primary's WAL, which covers the writes of all proxies: see proxy/session/exact.go
+	End            WALEnd // position of the primary's WAL, which covers the writes of all proxies: see proxy/branch/exact.go
 	EndedCrossings EndedCrossings
 }
 

@@ -145,7 +145,8 @@ func (s *Settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryC
 	}
 	for _, b := range branches {
 		err := b.Receive()
-		if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeUniqueViolation { // of an entry that the shard has written itself; session.answers.passError has reworded it
+		if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeUniqueViolation {
+			// of an entry that the shard has written itself; session.answers.passError has reworded it
 			return nil, err
 		}
 		if err != nil {

@@ -19,7 +19,8 @@ func (s *Dispatcher) reserve(ctx context.Context, b *branch.Branch, t *router.Te
 		s.stmt.Attempt.Guessed, s.stmt.History.Reserved = true, nil
 		return nil
 	}
-	if b.Shard == topology.FirstShard+1 && s.client.Routes.Snap.MayHandOver(topology.FirstShard) { // after a handover, setval would turn back the sequence of all
+	if b.Shard == topology.FirstShard+1 && s.client.Routes.Snap.MayHandOver(topology.FirstShard) {
+		// after a handover, setval would turn back the sequence of all
 		first, err := s.branches.Use(ctx, topology.FirstShard)
 		if err == nil {
 			_, err = first.Run("SELECT")

@@ -38,7 +38,8 @@ func (s *statement) Spool() *rowbuf.Spool {
 
 // neverPrepares reports whether the statement's transaction ends without a write.
 func (s *statement) neverPrepares() bool {
-	return s.tx.Snapshots.Own || s.stmt.Attempt.OnlyStatement && !s.writes && !s.inWrite && !s.Template.Traits.Write && (!s.stmt.Extended || s.client.EndsRound())
+	return s.tx.Snapshots.Own ||
+		s.stmt.Attempt.OnlyStatement && !s.writes && !s.inWrite && !s.Template.Traits.Write && (!s.stmt.Extended || s.client.EndsRound())
 }
 
 // TableShard implements execute.Shards.

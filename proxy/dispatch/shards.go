@@ -144,7 +144,8 @@ func (s *statement) Columns(ctx context.Context, shard topology.ShardID, fields 
 // columns is a RowDescription or NoData message of any shard.
 func (s *Dispatcher) matchesDescription(st *backend.Statement, columns []byte) bool {
 	was := st.Description()
-	return was == nil || s.cluster.OwnTypes.SameDescription(s.client.Routes.Snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})
+	return was == nil ||
+		s.cluster.OwnTypes.SameDescription(s.client.Routes.Snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})
 }
 
 // BeforeCopies implements execute.Shards.

@@ -102,6 +102,7 @@ func (s *Sender) copyRow(b *branch.Branch, c *router.CopyStmt, cut *bool, last b
 // of flags, 4 of the extension's length.
 const binarySignature = 19
 
+// These are the types of messages that the proxy reads during COPY TO.
 var (
 	StopsCopy     = wire.TypesOf("HdcCEZSGW") // also CopyData: the next one may be a header or a trailer
 	stopsCopyPass = wire.TypesOf("HcCEZSGW")  // CopyData passes to the client

@@ -79,6 +79,7 @@ func (s *Sender) Queue(b *branch.Branch, p execute.Fragment, first, rows bool) {
 	}
 }
 
+// ShardsOf returns the shard of each fragment.
 func ShardsOf(parts []execute.Fragment) []topology.ShardID {
 	shards := make([]topology.ShardID, len(parts))
 	for i := range parts {
@@ -213,12 +214,14 @@ type TagSum struct {
 	counted bool // the tag has a number of rows
 }
 
+// Add adds the command tag of one shard.
 func (t *TagSum) Add(tag string) {
 	verb, rows, counted := wire.SplitTag(tag)
 	t.verb, t.counted = verb, counted
 	t.rows += rows
 }
 
+// String returns the command tag for the client.
 func (t *TagSum) String() string {
 	if !t.counted {
 		return t.verb

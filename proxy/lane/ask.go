@@ -40,6 +40,7 @@ func (l *Lane) ExecuteOwn(portal string, r Reply, headed bool) {
 	l.CloseOwn(portal)
 }
 
+// CloseOwn closes a portal, and the client does not hear of it.
 func (l *Lane) CloseOwn(portal string) {
 	l.Close('P', portal, closePortal)
 }

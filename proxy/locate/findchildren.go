@@ -42,8 +42,8 @@ func (s *Locator) findChildren(ctx context.Context, wanted []router.Entry) (cert
 	if !certain {
 		return false, err
 	}
-	// A parent may have been deleted since the transaction took an earlier snapshot, which still has its children. Where snapshots agree, branch.Cuts.ConfirmEntries
-	// sees to that.
+	// A parent may have been deleted since the transaction took an earlier snapshot, which still has its children.
+	// Where snapshots agree, branch.Cuts.ConfirmEntries sees to that.
 	lacks := slices.ContainsFunc(wanted, func(e router.Entry) bool { return len(known[e]) == 0 })
 	return !lacks || joined == nil || s.tx.Snapshots.Begun || s.tx.ReadsCommitted(joined), s.tx.TakeUnreported()
 }
@@ -89,7 +89,9 @@ func (s *childSearch) run(ctx context.Context, locator *topology.Locator, wanted
 }
 
 // readCounterparts notes the shard keys of the children of some parents of one shard.
-func (s *childSearch) readCounterparts(ctx context.Context, b *branch.Branch, receive func() error, finder router.Finder, places []string) (certain bool, err error) {
+func (s *childSearch) readCounterparts(
+	ctx context.Context, b *branch.Branch, receive func() error, finder router.Finder, places []string,
+) (certain bool, err error) {
 	if err := b.Call(s.branches.Caller().Find(finder.Entries.Name, []byte("{"+strings.Join(places, ",")+"}"))); err != nil {
 		return false, err
 	}

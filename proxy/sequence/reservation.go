@@ -45,7 +45,7 @@ func (s *Numbers) Reserve(ctx context.Context, r *Reservation, t *router.Templat
 			if err != nil {
 				return nil, err
 			}
-			reserved.of.Step.Store(parseInt(rows[0][0]))
+			reserved.of.Step.Store(backend.ParseInt(rows[0][0]))
 		}
 		for try := 0; try == 0 || try < 10 && !reserved.inRow(reserved.of.Step.Load()); try++ { // in between, other sessions draw too
 			if try > 0 {
@@ -166,9 +166,9 @@ func (r *Reservation) sufficed(ask Backend) (enough bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		step := parseInt(rows[0][1])
+		step := backend.ParseInt(rows[0][1])
 		if reserved.need = 0; rows[0][0] != "" {
-			reserved.need = int((parseInt(rows[0][0])-reserved.list[0])/step) + 1
+			reserved.need = int((backend.ParseInt(rows[0][0])-reserved.list[0])/step) + 1
 		}
 		reserved.last = rows[0][2] == "t"
 		reserved.of.Step.Store(step)
@@ -198,10 +198,4 @@ func (n *reservedNumbers) inRow(step int64) bool {
 
 func onFirstShard(snap *topology.Snapshot, key int64) bool {
 	return snap.Owner(topology.HashInt(key)) == 0
-}
-
-// parseInt reads a bigint that PostgreSQL has written.
-func parseInt(text string) int64 {
-	n, _ := strconv.ParseInt(text, 10, 64)
-	return n
 }

@@ -57,7 +57,8 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	} else if !alone {
 		// Check now, while the session can still change to a newer map.
 		err = s.branches.Map.CheckEpochs(shards)
-		if err == nil && s.names.owed == p && branch.WritesRows(p.template) && s.locate.FitsOneShard(p.template, shards) { // another shard would join the transaction
+		if err == nil && s.names.owed == p && branch.WritesRows(p.template) && s.locate.FitsOneShard(p.template, shards) {
+			// another shard would join the transaction
 			err = s.sendParseTo(ctx, p, shards[0])
 		} else if err == nil {
 			err = s.sendOwedParse(ctx)
@@ -129,7 +130,8 @@ func (s *pipeline) goesAsItIs(t *router.Template, to route) bool {
 	return !to.interpreted && s.locate.FitsOneShard(t, to.shards) && !s.constraints.Reports(t) && !to.recalled && !s.checksRows(t, to.shards)
 }
 
-// checksRows reports whether the statement of s.bindMessage gets a locate.RowCheck on its one shard. A read gets none if the client may want its rows in pieces.
+// checksRows reports whether the statement of s.bindMessage gets a locate.RowCheck on its one shard. A read gets none
+// if the client may want its rows in pieces.
 func (s *pipeline) checksRows(t *router.Template, shards []topology.ShardID) bool {
 	if s.locate.RowCheckFor(t, shards) == locate.CheckNever {
 		return false

@@ -272,7 +272,8 @@ func (s *pipeline) executePortal(ctx context.Context, at *portal, name string, l
 	if !t.Traits.Returns {
 		limit = 0
 	}
-	checked := at.bound.interpreted || s.locate.RowCheckFor(t, at.bound.shards) != locate.CheckNever // then it may run again, so it must leave no portal on a shard
+	// then it may run again, so it must leave no portal on a shard
+	checked := at.bound.interpreted || s.locate.RowCheckFor(t, at.bound.shards) != locate.CheckNever
 	if limit != 0 && (at.bound.interpreted || checked && t.Following.Waits || !s.givesPieces(at)) {
 		return s.executeWhole(ctx, at, name, limit)
 	}

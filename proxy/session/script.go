@@ -97,7 +97,8 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 		text := sql[span.Start:span.End]
 		t, err := s.locate.PlanOnly(text)
 		if err != nil || len(t.Refusal.Unknown) > 0 || t.Traits.Single || t.State.Changes() || t.State.Residue != nil || t.Refusal.Unbound != "" ||
-			t.Traits.Schema || len(t.Effects.Reservations)+len(t.Effects.PolicyValues) > 0 || s.constraints.Reports(t) || t.Relocates() || s.locate.HeldTables(t) != nil {
+			t.Traits.Schema || len(t.Effects.Reservations)+len(t.Effects.PolicyValues) > 0 || s.constraints.Reports(t) ||
+			t.Relocates() || s.locate.HeldTables(t) != nil {
 			return 0, false, false
 		}
 		switch t.Kind {
@@ -110,7 +111,8 @@ func (s *runner) together(sql string, spans []router.Span) (shard topology.Shard
 			if !s.params.IsBound() {
 				known := len(s.stmt.Args.Keys.List)
 				s.locate.SetArgs(text, s.stmt.Scratch.Literals, nil)
-				if _, err := s.locate.ByPlan(t, &s.stmt.Args); err != nil || len(s.stmt.Shards) != 1 || (shard != topology.NoShard && shard != s.stmt.Shards[0]) {
+				if _, err := s.locate.ByPlan(t, &s.stmt.Args); err != nil || len(s.stmt.Shards) != 1 ||
+					(shard != topology.NoShard && shard != s.stmt.Shards[0]) {
 					return 0, false, false
 				}
 				shard = s.stmt.Shards[0]

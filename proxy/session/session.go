@@ -12,7 +12,8 @@ type clientSession struct {
 	*core
 }
 
-// Pause implements clients.Session. It releases buffers and turns before the session waits for its client. A session that LISTENs passes notifications on while it waits.
+// Pause implements clients.Session. It releases buffers and turns before the session waits for its client. A session
+// that LISTENs passes notifications on while it waits.
 func (s *clientSession) Pause() error {
 	if err := s.branches.OrphanError(); err != nil {
 		return err

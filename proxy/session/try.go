@@ -106,7 +106,8 @@ func (s *trial) tryBy(ctx context.Context, odds *router.Odds, shard topology.Sha
 // tryOn tries one shard, unless it has missed before or may have copies of rows.
 func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, err error) {
 	other := func(id topology.ShardID) bool { return id != shard }
-	if slices.Contains(s.missed, shard) || s.stmt.HasCopies(shard) || s.template.Try().Children && slices.ContainsFunc(s.branches.Cuts.SnapshotShards(), other) {
+	if slices.Contains(s.missed, shard) || s.stmt.HasCopies(shard) ||
+		s.template.Try().Children && slices.ContainsFunc(s.branches.Cuts.SnapshotShards(), other) {
 		return false, nil
 	}
 	had := s.branches.On(shard) != nil

@@ -142,8 +142,8 @@ func (s *pipeline) leavePortal(next topology.ShardID) {
 	}
 }
 
-// failed returns the error of a try. After some errors the Bind is handled again (locate.Locator.Retry): then the answers since given are taken back, or the error
-// becomes the client's if the statement may have had an effect. parsed says that ParseComplete is among these answers.
+// failed returns the error of a try. After some errors the Bind is handled again (locate.Locator.Retry): then the answers since given are taken
+// back, or the error becomes the client's if the statement may have had an effect. parsed says that ParseComplete is among these answers.
 func (s *boundTrial) failed(err error, given output.Position, parsed, reports bool) error {
 	stale, _ := err.(*attempt.StaleError)
 	if _, refused := err.(*router.Error); stale == nil && !refused {
