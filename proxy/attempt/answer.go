@@ -66,7 +66,7 @@ func (t *Tentative) Retract() bool {
 	return true
 }
 
-// Forget follows retract if the statement has changed nothing. The round may then run again, although the statement may have committed.
+// Forget follows Retract if the statement has changed nothing. The round may then run again, although the statement may have committed.
 func (t *Tentative) Forget() {
 	t.of.round.barred = t.barred || t.outcome.Kept.Has('S')
 	t.of.BeginAnswer()

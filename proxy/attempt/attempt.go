@@ -25,7 +25,7 @@ type Attempt struct {
 
 	// It may turn out to be on the wrong shard, or to have the wrong numbers.
 	Try      TryState
-	Guessed  bool // a function draws a shard key there (see locate.Locator.findNumbers), or MERGE or ON CONFLICT expects a match there
+	Guessed  bool // a function draws a shard key there, or MERGE or ON CONFLICT expects a match there
 	Reserves bool // its shard is given numbers of sequences
 }
 
@@ -40,16 +40,16 @@ type History struct {
 // Retries counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each
 // may be outdated before the statement has backends on all its shards.
 type Retries struct {
-	Valued bool // the transaction has its policyValues
+	Valued bool // the transaction has the values that its policies need
 
 	by    topology.Epoch // the map
 	Times int
 
-	Copies int  // that were in the way of the statement: see constraints.Settler.clearWay
+	Copies int  // how often copies of rows were in the way of the statement
 	NoCopy bool // and the last time there was none
 
-	Taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows: see constraints.Settler.passCopies
-	Tried   bool    // it has missed on the shards that it could try: see session.trial
+	Taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows
+	Tried   bool    // it has missed on the shards that it could try
 	Doubted bool    // it has run again as it may have met something that was just being written
 
 	Followed Followed
@@ -69,7 +69,7 @@ func (r *Retries) TooMany(by topology.Epoch) bool { return r.by == by && r.Times
 // MayRepeat reports whether the current statement, which failed with err, can run again without the client's noticing.
 func (s *Statement) MayRepeat(err error) bool {
 	if _, replica := err.(*ReplicaError); replica {
-		return s.round.MayUsePrimary() // see session.rounds.retryOnPrimary
+		return s.round.MayUsePrimary()
 	}
 	_, stale := err.(*StaleError)
 	refused, _ := err.(*router.Error)
@@ -126,7 +126,7 @@ func (s *Statement) NoteRepeat() bool {
 }
 
 // Overdrawn handles a shard's error 23505. The duplicate may be a number that a function has drawn beyond its reservation.
-// If so, overdrawn returns the error that has the statement run again with more numbers.
+// If so, Overdrawn returns the error that has the statement run again with more numbers.
 func (s *Statement) Overdrawn(e *wire.Error) error {
 	if !s.Attempt.Reserves || s.out.Muted() || !s.History.Reserved.Overdrawn(e) {
 		return nil

@@ -28,7 +28,7 @@ func (e *NoBackendError) Error() string { return e.Err.Error() }
 
 func (e *NoBackendError) Unwrap() error { return e.Err }
 
-// ReplicaError is the failure of a replica that was not reported to the client: see session.rounds.retryOnPrimary.
+// ReplicaError is the failure of a replica that was not reported to the client, so that the primary can still answer.
 type ReplicaError struct{ Err error }
 
 func (e *ReplicaError) Error() string { return "replica: " + e.Err.Error() }
@@ -42,7 +42,7 @@ type StaleError struct {
 	Ours  topology.Epoch
 	Early bool // the statement was not sent to any shard
 
-	Freed  bool // a copy was removed that was in the way: see constraints.Settler.clearWay
+	Freed  bool // a copy was removed that was in the way
 	Undone bool // the shards have returned to a savepoint, so that the transaction goes on: see branch.Transaction.Savepointed
 
 	Relocated bool // the statement may have missed rows that have changed their shard: see locate/followrows.go

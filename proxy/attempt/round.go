@@ -37,15 +37,13 @@ type Round struct {
 
 // NewRound returns the Round of a session.
 func NewRound(client *clients.Client, block *transaction.Block) *Round {
-	return &Round{
-		cluster: client.Cluster, out: &client.Out, client: client, block: block, roundState: roundState{replicaAnswer: output.Never},
-	}
+	return &Round{cluster: client.Cluster, out: &client.Out, client: client, block: block, roundState: roundState{replicaAnswer: output.Never}}
 }
 
 // roundState describes one run of a round.
 type roundState struct {
 	round uint64          // 1 + the number of the round that the other fields describe
-	taken int64           // client.Taken before the first message of the round
+	taken int64           // Client.In.Taken before the first message of the round
 	given output.Position // the position before its first answer
 	Open  bool            // a transaction was open when the round began
 	Dead  bool            // and that transaction had failed
@@ -64,7 +62,7 @@ type roundState struct {
 	replicaAnswer output.Position // before the answer of a replica; output.Never: the primary cannot answer in its place
 }
 
-// IsUnderWay reports whether begin was called for the current round.
+// IsUnderWay reports whether Begin was called for the current round.
 func (r *Round) IsUnderWay() bool { return r.round == 1+r.client.Round() }
 
 // Begin comes before the first message of a round.

@@ -17,7 +17,7 @@ type Statement struct {
 	round   *Round
 
 	Extended bool           // it has arrived by the extended protocol
-	Nesting  int            // within how many statements it runs: see session.runner.answerOf
+	Nesting  int            // within how many statements it runs: see Nest
 	Scratch  router.Scratch // of the text that was planned last
 
 	History History // outlasts the attempts

@@ -32,7 +32,7 @@ type Snapshots struct {
 	Joined bool                 // the snapshots were taken at different moments
 	frozen bool                 // it is READ ONLY, and has a cut of all shards, which no later map changes
 	Kept   bool                 // the shards take no new snapshot for a statement, whatever level says
-	Own    bool                 // the proxy has begun the transaction for the steps of one statement: see InOneSnapshot
+	Own    bool                 // the proxy has begun the transaction for the steps of one statement: see Cuts.BeginOwnSnapshot
 }
 
 // wideAfterFailure is how many transactions take a cut of all shards, after one with the same first statement got 40001 for the lack of it.

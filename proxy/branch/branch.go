@@ -76,7 +76,7 @@ type inBlock struct {
 	identifies    *router.Odds         // of the first write, until noteIdentity
 
 	policyValues *PolicyValues // those that the shard has
-	givesTime    bool          // its own time is that of the whole transaction: see clock
+	givesTime    bool          // its own time is that of the whole transaction: see Clock
 
 	agrees  bool // its snapshot agrees with those of the other such branches: see Cuts.Agree
 	anchors bool // among the branches that agree, this one runs the statements that any shard can answer
@@ -119,7 +119,7 @@ func (b *Branch) Writes(keys router.Keys) {
 	b.keys.Add(keys)
 }
 
-// WritesEntries is writes for entries of global indexes. locks says that an entry may protect something, which that of a new id does not.
+// WritesEntries is Writes for entries of global indexes. locks says that an entry may protect something, which that of a new id does not.
 func (b *Branch) WritesEntries(keys router.Keys, locks bool) {
 	b.Wrote, b.Changed, b.onlyEntries, b.locking = true, true, b.onlyEntries || !b.Wrote, b.locking || locks
 	b.keys.Add(keys)

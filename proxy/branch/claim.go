@@ -9,7 +9,7 @@ import (
 	"shardproxy/topology"
 )
 
-// Claim takes backends on these shards. If the map has changed while the session waited for a backend, claim returns a attempt.StaleError:
+// Claim takes backends on these shards. If the map has changed while the session waited for a backend, Claim returns an attempt.StaleError:
 // nothing of the statement was sent, and it must be planned again.
 func (s *Set) Claim(ctx context.Context, shards ...topology.ShardID) error {
 	if s.reads.Now.From == topology.ReadExact {
@@ -54,7 +54,7 @@ func (s *Set) Claim(ctx context.Context, shards ...topology.ShardID) error {
 	return s.Clock.ShareWith(ctx, s.held.statement, shards[0])
 }
 
-// ClaimOne claims one shard and returns its branch, ready for the statement. claim takes the backend, and branch finds it.
+// ClaimOne claims one shard and returns its branch, ready for the statement.
 func (s *Set) ClaimOne(ctx context.Context, shard topology.ShardID) (*Branch, error) {
 	if err := s.Claim(ctx, shard); err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (s *Set) ClaimAll(ctx context.Context, t *router.Template, shards []topolog
 	return nil
 }
 
-// AdmitShards  checks that the limits allow a statement on these shards. together is as for ClaimAll.
+// AdmitShards checks that the limits allow a statement on these shards. together is as for ClaimAll.
 func (s *Set) AdmitShards(ctx context.Context, t *router.Template, shards []topology.ShardID, together bool) error {
 	if err := s.quota.BeginScatter(ctx, t, shards); err != nil {
 		return err

@@ -35,7 +35,7 @@ func (tx *Transaction) Commit(ctx context.Context) error {
 	return tx.commitBranches(ctx)
 }
 
-// commitBranches is the part of commit behind its checks.
+// commitBranches is the part of Commit behind its checks.
 func (tx *Transaction) commitBranches(ctx context.Context) error {
 	writers, err := tx.findWriters()
 	if err != nil {
@@ -84,7 +84,7 @@ func (tx *Transaction) commitBranch(ctx context.Context, b *Branch, gid string) 
 	b.Query("COMMIT", lane.QueryHidden)
 	err := b.ReceiveNoticed(true)
 	if lost, ok := err.(*lane.LostError); ok {
-		return tx.lookUpCommit(ctx, lost, identity, gid) // before the round ends, as its end counts as the time of the write: see clients.Client.seen
+		return tx.lookUpCommit(ctx, lost, identity, gid) // before the round ends, as its end counts as the time of the write
 	}
 	if err == nil && b.Tag != "COMMIT" {
 		err = transaction.ErrRolledBack(tx.client.ShardName(b.Shard))

@@ -50,7 +50,7 @@ type Snapshotting struct {
 	// Missed follows an attempt that has failed, and may end the cut with an error. It may be nil.
 	Missed func() error
 
-	// Brief says that run takes little time. It then leaves with the first attempt, which saves a round trip, and its rows are dropped if that fails.
+	// Brief says that Run takes little time. It then leaves with the first attempt, which saves a round trip, and its rows are dropped if that fails.
 	Brief bool
 }
 
@@ -61,10 +61,10 @@ type cut struct {
 	on             []*Branch
 	endedCrossings []int64 // of each branch: the count of crossings at a moment when none was committing; 0: not known
 	outside        []bool  // of each branch: it is in no transaction, and must get a new one for each attempt
-	ahead          []int   // of each branch: how many answers it owes for run
+	ahead          []int   // of each branch: how many answers it owes for Run
 }
 
-// Take has branches take snapshots that are a cut. Afterwards they owe the answers for how.run.
+// Take has branches take snapshots that are a cut. Afterwards they owe the answers for how.Run.
 func (s *Cuts) Take(ctx context.Context, branches []*Branch, how Snapshotting) error {
 	n := len(branches)
 	c := cut{Cuts: s, Snapshotting: how, on: branches, endedCrossings: make([]int64, n), outside: make([]bool, n), ahead: make([]int, n)}
@@ -180,7 +180,7 @@ func (c *cut) awaitCrossings(ctx context.Context, twice bool) (busy *Branch, err
 	return busy, nil
 }
 
-// exchangeRows returns the row of each branch's last question, nil where none has come. It leaves the answers for run unread, unless there is an error.
+// exchangeRows returns the row of each branch's last question, nil where none has come. It leaves the answers for Run unread, unless there is an error.
 func (c *cut) exchangeRows() (rows [][]string, err error) {
 	c.set.PushAll(c.on)
 	for i := 0; i < len(c.on) && err == nil; i++ {
@@ -196,7 +196,7 @@ func (c *cut) exchangeRows() (rows [][]string, err error) {
 	return rows, err
 }
 
-// dropRows reads the answers for run. The client gets only an error.
+// dropRows reads the answers for Run. The client gets only an error.
 func (c *cut) dropRows() error {
 	for _, b := range c.on {
 		b.DropRows()

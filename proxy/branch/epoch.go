@@ -76,12 +76,12 @@ func (s *Map) askFence(b *Branch, last *backend.Lease) (*backend.Lease, error) {
 	return lease, nil
 }
 
-// NoteFenced is called after the fence of a shard has refused a write of an older map. It returns a *attempt.StaleError if the statement can run
+// NoteFenced is called after the fence of a shard has refused a write of an older map. It returns an *attempt.StaleError if the statement can run
 // again: see attempt.Statement.MayRepeat.
 func (s *Map) NoteFenced(b *Branch) error {
 	b.Conn.Pool().SetLease(nil) // so that the next statement asks the shard
 	b.Conn.Epoch = 0
-	// Another shard may have returned its rows already. EXPLAIN, which notes no tables, has not called beginAnswer.
+	// Another shard may have returned its rows already. EXPLAIN, which notes no tables, has not called BeginAnswer.
 	if s.stmt.Attempt.OnlyStatement && s.stmt.Attempt.OwnsBlock && len(s.stmt.Tables) > 0 {
 		s.stmt.RetractAnswer()
 	}
@@ -133,7 +133,7 @@ func (s *Map) checkEpoch(shard topology.ShardID, lease *backend.Lease) *attempt.
 	return nil
 }
 
-// stamp sets the epoch of the session's map on the branch's backend. It returns a attempt.StaleError if the shard is fenced for a later map.
+// stamp sets the epoch of the session's map on the branch's backend. It returns an attempt.StaleError if the shard is fenced for a later map.
 func (s *Map) stamp(b *Branch) error {
 	if b.Node != nil {
 		return nil // a replica cannot write, and its primary was asked when the replica was chosen

@@ -18,7 +18,7 @@ import (
 //	read ──► primary: where does the WAL end? ──► replica: wait until that is replayed ──► replica: the read
 //
 // So a read takes two more round trips, and the time by which the replica is behind. The question to the primary costs as much as a read by
-// key. That is worth it only for statements that take long (replicas.exactLeast): the primary itself answers the others.
+// key. That is worth it only for statements that take long: the primary itself answers the others.
 
 // exactShare bounds the time for which a replica may catch up: the statement's usual time divided by it, and at most NotFar.
 const exactShare = 2

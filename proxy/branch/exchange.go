@@ -10,7 +10,7 @@ import (
 	"shardproxy/wire"
 )
 
-// PushAll is push for several branches, whose shards then work at the same time. Receive reports a failure.
+// PushAll is Push for several branches, whose shards then work at the same time. Receive reports a failure.
 func (s *Set) PushAll(branches []*Branch) {
 	streams := make([]*wire.Stream, 0, len(branches))
 	for _, b := range branches {
@@ -103,7 +103,7 @@ func (s *Set) Caller() globalindex.Caller {
 	return globalindex.Caller{Secret: s.cluster.Schema.Secret(), Foreign: s.params.Foreign}
 }
 
-// Call is ask for a call of globalindex.Caller. The statement has no name:
+// Call is Ask for a call of globalindex.Caller. The statement has no name:
 // a function of the client could replace a named one by DEALLOCATE and PREPARE, and so get the proof, or make up the answer.
 func (b *Branch) Call(call globalindex.Call) error {
 	bind, err := (&wire.Bind{}).With(nil, nil, call.Params, lane.PlainResult)

@@ -17,7 +17,7 @@ type Home struct {
 // HomeState is where a session runs the statements that any shard can answer, such as reads of reference tables.
 type HomeState struct {
 	Shard        topology.ShardID
-	transactions uint8              // counts the transactions that have begun on shard: see Move
+	transactions uint8              // counts the transactions that have begun on Shard: see Move
 	stays        bool               // the session may know OIDs of that shard, such as those of types
 	User         topology.ShardID   // 1 + the shard to which settings have last led a statement
 	left         transaction.Groups // the homes before this one, until settleAtHome

@@ -17,7 +17,7 @@ import (
 // shards keeps its map, and that fence waits for it to end.
 
 // ErrJoining is the error of a statement for all shards while one of them is joining. The statement is planned again
-// later: see locate.Locator.awaitJoin.
+// once the shard has joined.
 var ErrJoining error = wire.Errorf(wire.CodeCannotConnectNow, "a shard is being added, and is not ready for what all shards must do").
 	WithHint("Try again. SHOW SHARDS tells which one is joining. If it stays so, repeat shardctl shard add, or give it up by shardctl shard remove.")
 

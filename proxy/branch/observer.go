@@ -26,7 +26,7 @@ type Observer interface {
 	Ended()
 	// Renumbered follows a change to another map.
 	Renumbered(old, now *topology.Snapshot)
-	// HasPortal reports whether the client has a named portal on a shard; for unbound, whether it has any portal.
+	// HasPortal reports whether the client has a named portal on a shard; for topology.NoShard, whether it has any portal.
 	HasPortal(topology.ShardID) bool
 }
 
@@ -41,7 +41,7 @@ func (o *owner) ReadAsPrepared(st *backend.Statement) (before, after string) {
 	return o.set.params.ReadAsThen(st)
 }
 
-// Fill writes the time of the transaction into a text: see clock.
+// Fill writes the time of the transaction into a text: see Clock.
 func (o *owner) Fill(sql string) (string, []router.Insertion) {
 	t := &o.set.Clock.ofStatement
 	if t.filler == nil || !o.InUse || o.Begun && o.givesTime && t.value == "" {

@@ -139,7 +139,7 @@ func DoAll(blocks []string) string {
 	return strings.Join(list, ";")
 }
 
-// ChangeOwn is session.runner.changeFunctions within the transaction, which has changed the schema.
+// ChangeOwn runs blocks of PL/pgSQL that change functions, within a transaction that has changed the schema.
 func (s *Schema) ChangeOwn(ctx context.Context, blocks []string) error {
 	if s.tx.Replays() {
 		s.Record(transaction.Run(DoAll(blocks)))

@@ -125,7 +125,6 @@ func (s *Set) adoptBlock(b *Branch) {
 
 // lose takes a backend out of the session after its connection has failed with err, and closes it.
 func (s *Set) lose(b *Branch, err error) error {
-
 	lost := &lane.LostError{Err: err, Undone: b.Begun}
 	s.round.NoteLoss(s.client.RouteTo(b.Shard).Shard, err)
 	switch round := s.client.Round(); {

@@ -61,7 +61,7 @@ func (s *Set) upToDate(ctx context.Context, b *Branch) bool {
 	return s.reads.Confirmed(ctx, s.client.RouteTo(b.Shard), b.Shard)
 }
 
-// ConfirmReplicas is for answers of replicas whose primary is away (replicas.Reads.doubted). It asks each replica, after its
+// ConfirmReplicas is for answers of replicas whose primary is away (replicas.Reads.TakeDoubt). It asks each replica, after its
 // answer, for the epoch of the fence. If that is not above the epoch of the session's map, it was not when the replica
 // answered, either. Else it gives an error, and the answer is not sent.
 func (s *Set) ConfirmReplicas() error {

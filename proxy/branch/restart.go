@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"shardproxy/proxy/cluster"
-	"shardproxy/proxy/lane"
 	"shardproxy/topology"
 )
 
@@ -47,14 +46,13 @@ func (s *Set) UndoRead() {
 		b.Sync()
 		_ = b.Receive()
 		if b.Begun {
-			b.Query("ROLLBACK", lane.QueryHidden)
-			_ = b.Receive()
+			_ = b.QueryNow("ROLLBACK")
 		}
 		s.tx.leaveBlock(b)
 	}
 }
 
-// MayRestart reports whether the round could run again by now: see session.rounds.restart.
+// MayRestart reports whether the round could run again by now.
 func (s *Set) MayRestart() bool {
 	return s.round.IsPossible() && s.client.Pooling != cluster.SessionPooling && !slices.ContainsFunc(s.All, func(b *Branch) bool { return b.Pinned })
 }

@@ -13,7 +13,7 @@ import (
 	"shardproxy/wire"
 )
 
-// conflictSavepoint is the savepoint that each shard sets before it works for such a statement within a transaction.
+// conflictSavepoint is the savepoint that each shard sets before it works for a statement that may be undone: see Savepointed.
 const conflictSavepoint = "shardproxy_met"
 
 // Savepointed runs f behind a savepoint on each shard that it uses. The shards return there if f has to run again, or if it is only a trial.
@@ -36,7 +36,7 @@ func (tx *Transaction) Savepointed(trial bool, f func() (string, error)) (string
 				sql += "; SET LOCAL shardproxy.telling = ''"
 			}
 			b.Query(sql, lane.QueryHidden) // a portal of the failed statement is in the way of lane.Lane.Execute
-			b.stamped = 0
+			b.ForgetEpoch()
 		default:
 			b.Execute("RELEASE SAVEPOINT " + conflictSavepoint)
 			if !tx.stmt.Extended {
@@ -90,7 +90,7 @@ func (tx *Transaction) savepoint(ctx context.Context, t *router.Template, sql st
 		for _, b := range tx.set.All {
 			b.Reports = false
 			if b.stamped != b.Conn.Epoch { // the rollback may have undone SET LOCAL shardproxy.epoch
-				b.stamped = 0
+				b.ForgetEpoch()
 			}
 			switch {
 			case !b.Begun:

@@ -217,7 +217,6 @@ func (s *Set) MissingError(at *backend.Pool, err error) error {
 // statement must not run if this fails. Only a plain BEGIN is not waited for: if it fails, the server ignores all messages
 // behind it.
 func (s *Set) Enter(b *Branch) error {
-
 	s.observer.Entering(b)
 	b.worked = b.worked || !s.reads.GoesOn
 	b.shown = b.shown || b.Node == nil && !s.reads.Blind && !s.reads.GoesOn
@@ -235,7 +234,7 @@ func (s *Set) Enter(b *Branch) error {
 	return s.awaitParts(b)
 }
 
-// ready is the part of enter that comes before BEGIN.
+// ready is the part of Enter that comes before BEGIN.
 func (s *Set) ready(b *Branch) error {
 	b.NoteUse()
 	if err := s.ApplySettings(b); err != nil {
@@ -309,7 +308,7 @@ func (s *Set) IsConnected(b *Branch) bool {
 
 // learnOrigin reads what a new backend began with.
 func (s *Set) learnOrigin(b *Branch) (err error) {
-	b.Conn.Origin, err = s.cluster.Origins.Read(s.client.User.ServerUser, func(sql string) ([][]string, error) { return b.Run(sql) })
+	b.Conn.Origin, err = s.cluster.Origins.Read(s.client.User.ServerUser, b.Run)
 	return err
 }
 

@@ -14,8 +14,8 @@ import (
 // Temporaries knows the temporary objects of a session. PostgreSQL keeps them on one backend, which the session keeps for as long as there are any
 // (docs/decisions/0038-temporary-tables-are-on-one-backend.md).
 //
-//	CREATE TEMP … ──► learn ──► parameters.Parameters.Temporaries ──► the router knows the names, and AnyShard leads to the backend
-//	                               ▲ before: what a rollback brings back
+//	CREATE TEMP … ──► Learn ──► parameters.Values.Temporaries ──► the router knows the names, and AnyShard leads to the backend
+//	                            ▲ before: what a rollback brings back
 type Temporaries struct {
 	*parts
 

@@ -37,7 +37,7 @@ type Transaction struct {
 
 	Schema        *topology.Schema   // in force when the first backend joined; nil: none has
 	Own           *topology.Snapshot // the map with the schema as this transaction has changed it, or nil
-	Changes       *inspect.Changes   // the changes that own was made with
+	Changes       *inspect.Changes   // the changes that Own was made with
 	SchemaChanged bool               // the schema was changed, by the open transaction or by the statement that has just run
 }
 

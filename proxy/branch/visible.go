@@ -24,7 +24,7 @@ type heldLocks struct {
 // BeginStatement must be called before a statement of the client or of a trigger takes its branches.
 func (s *Set) BeginStatement(t *router.Template) {
 	s.noteLocks()
-	s.Clock.ofStatement = statementTime{}
+	s.Clock.ForgetStatement()
 	h := &s.held
 	h.statement, h.snapshot = t, t.TakesSnapshot() || t.Kind == router.Export
 	h.notifies = h.notifies || t.Kind == router.Notify || t.Effects.Notifies || t.Traits.Single || t.Effects.Opaque

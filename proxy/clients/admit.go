@@ -10,8 +10,8 @@ import (
 	"shardproxy/wire"
 )
 
-// Admit registers a client that is authenticated, and runs the session that settings.Keeper.LogIn makes for it. socket is the connection below TLS.
-// settings.Keeper.LogIn writes the ParameterStatus messages of the greeting.
+// Admit registers a client that is authenticated, and runs the session that logIn makes for it. socket is the connection below TLS.
+// logIn writes the ParameterStatus messages of the greeting.
 func (s *Registry) Admit(
 	ctx context.Context, socket *wire.ClientConn, accepted *wire.Accepted, user *cluster.User, logIn func(*Client) (Session, error),
 ) error {

@@ -18,7 +18,7 @@ import (
 type presence struct {
 	mu    sync.Mutex      // guards the next two fields. Only the session changes conns, so it reads them without mu
 	conns []*backend.Conn // the backends that the session holds
-	wake  chan struct{}   // closed by Cancel; nil while the session waits for nothing that it should wake
+	wake  chan struct{}   // closed by a cancel; nil while the session waits for nothing that it should wake
 
 	phase   atomic.Uint64           // what the session does: see become
 	keeps   atomic.Uint32           // for which state (Kept) the session keeps backends, since the end of its last transaction
@@ -93,7 +93,7 @@ func (c *Client) steadyFor(now time.Time) time.Duration {
 	return now.Sub(c.seen.since)
 }
 
-// BeginWait gives a channel that Cancel closes. It is valid until EndWait.
+// BeginWait gives a channel that a cancel closes. It is valid until EndWait.
 func (c *Client) BeginWait() <-chan struct{} {
 	defer c.Waiter.Task.AnnounceBlocking() // AnnounceBlocking may yield the processor, and a cancel meanwhile must find the channel
 	return c.BeginParking()
@@ -123,7 +123,7 @@ func (c *Client) cancelWait() {
 	}
 }
 
-// UntilCanceled gives a context that Cancel ends, with backend.ErrCanceled as the cause. The caller must call end.
+// UntilCanceled gives a context that a cancel ends, with backend.ErrCanceled as the cause. The caller must call end.
 func (c *Client) UntilCanceled(ctx context.Context) (canceled context.Context, end func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	wake := c.BeginWait()
@@ -194,7 +194,7 @@ func (c *Client) become(next activity) {
 	}
 }
 
-// awaitEvery is how often await checks its time limit, and so by how much it may exceed that limit.
+// awaitEvery is how often Await checks its time limit, and so by how much it may exceed that limit.
 const awaitEvery = 100 * time.Millisecond
 
 // Await waits until come is closed, for at most the time in most. The time of a pause or a failover does not count,

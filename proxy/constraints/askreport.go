@@ -22,9 +22,9 @@ import (
 //	the row's shard     BEGIN, INSERT, report and decision ─────────────────────────────────────────► COMMIT
 //	the entry's shard                                      BEGIN, change and locks ──► PREPARE TRANSACTION ──► COMMIT PREPARED
 //
-// What is done ahead is only a guess. The commit checks it, and does the rest: see branch.Transaction.useAdvance.
+// What is done ahead is only a guess. The commit checks it, and does the rest.
 
-// WriteOnOne is atomically for a statement on one shard. send runs the statement if the question for the report cannot leave with it.
+// WriteOnOne is Atomically for a statement on one shard. send runs the statement if the question for the report cannot leave with it.
 func (s *Settler) WriteOnOne(ctx context.Context, t *router.Template, p execute.Fragment, send func(*branch.Branch) (string, error)) (string, error) {
 	atOnce := s.reportsAtOnce(t)
 	if atOnce && s.commitsAtOnce() {
@@ -53,8 +53,7 @@ func (s *Settler) WriteOnOne(ctx context.Context, t *router.Template, p execute.
 // reportsAtOnce reports whether the question for the report can leave with a statement for one shard.
 func (s *Settler) reportsAtOnce(t *router.Template) bool {
 	return branch.WritesRows(t) && branch.TakesQuestion(t) && t.DDL == nil && !t.Traits.Schema && !t.Effects.Opaque &&
-		len(t.Effects.Numbers) == 0 && !s.stmt.Attempt.Reserves &&
-		!t.Effects.Builds
+		len(t.Effects.Numbers) == 0 && !s.stmt.Attempt.Reserves && !t.Effects.Builds
 }
 
 // commitsAtOnce reports whether the current statement is the only one of its transaction, and the client has asked for the commit already.
@@ -146,7 +145,7 @@ func (s *Settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryC
 	for _, b := range branches {
 		err := b.Receive()
 		if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeUniqueViolation {
-			// of an entry that the shard has written itself; session.answers.passError has reworded it
+			// of an entry that the shard has written itself; RewordError has reworded it
 			return nil, err
 		}
 		if err != nil {

@@ -289,7 +289,7 @@ func (s *Settler) hasCopiedCounterparts(ctx context.Context, shard topology.Shar
 
 func (f *copyFinder) table() string { return "ONLY " + f.x.Table.SQL() }
 
-// within runs f in a transaction with the names of pg_catalog.
+// within calls run in a transaction with the names of pg_catalog.
 func (f *copyFinder) within(ctx context.Context, c *backend.Conn, settings string, run func() error) error {
 	begin := "BEGIN; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL row_security = off; SET LOCAL lock_timeout = '" + copyLockTime + "'; "
 	if f.style != "" {

@@ -12,9 +12,9 @@ import (
 	"shardproxy/topology"
 )
 
-// This file finds the shards of parents and of children, by keys and counterparts: see topology.Referrer.
+// Keys and counterparts lead to the shards of parents and of children: see topology.Referrer.
 
-// locateParents is locate for keys that shards have reported. The result is also nil if the proxy cannot hash them.
+// locateParents is locate.Locator.Locate for keys that shards have reported. The result is also nil if the proxy cannot hash them.
 func (s *Settler) locateParents(ctx context.Context, keys string, wanted []wantedKey) ([][]topology.KeyHash, error) {
 	schema := s.branches.Schema.Current()
 	l := schema.ParentLocator(keys)

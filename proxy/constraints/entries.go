@@ -20,7 +20,6 @@ func (s *Settler) ListenFor(b *branch.Branch) {
 		s.tx.GivePolicyValues(b, s.tx.PolicyValues)
 	}
 	s.tx.SetSavepoints(b)
-
 	if s.changes.reports && !b.Reports {
 		for _, sql := range s.listenSQL() {
 			b.Execute(sql)

@@ -82,7 +82,7 @@ func (s *Settler) askHolders(ctx context.Context, d topology.Drawn, reported []g
 	return nil
 }
 
-// endTry returns the error that takes back the statement of Try, so that the rows which it meets are sought. It returns nil outside of Try.
+// endTry returns the error that takes back the statement of TryUpsert, so that the rows which it meets are sought. It returns nil outside of TryUpsert.
 func (s *Settler) endTry() error {
 	if !s.changes.upserts {
 		return nil

@@ -75,7 +75,7 @@ func withParentColumns(detail string, f *topology.ForeignKey) string {
 // OwnError gives the error of a statement of the proxy's own for tables of keys.
 func (s *Settler) OwnError(err error) error {
 	if e, ok := err.(*lane.ServerError); ok {
-		s.RestoreKeys((*wire.Error)(e), "")
+		s.RestoreKeys(e.Reported(), "")
 	}
 	return err
 }

@@ -24,7 +24,7 @@ import (
 type wantedKey struct {
 	globalindex.Counterpart
 	keys  string           // name of its table of keys
-	from  topology.ShardID // where the child is; unbound: the counterpart tells
+	from  topology.ShardID // where the child is; topology.NoShard: the counterpart tells
 	old   bool             // the child is older than its foreign key
 	since int              // transaction.Block.Sequence when it became a part of openWork.wanted
 	moved bool             // the parent has left its shard, and its counterpart with it

@@ -21,8 +21,8 @@ type changes struct {
 	moves      bool // it moves rows to other shards
 	cascades   bool // it writes a reference table, and foreign keys may change other rows with it: see SparingCopies
 	sparing    bool // SparingCopies has turned its setting on
-	recounts   bool // the reported rows are older than the statement: see session.DDL.Settle
-	validates  bool // the reported rows are committed, and have their foreign key: see session.DDL.SettleBesideWrites
+	recounts   bool // the reported rows are older than the statement: see SettleExisting
+	validates  bool // the reported rows are committed, and have their foreign key: see SettleBesideWrites
 
 	commitFollows bool // it is the only statement, and the client has asked for the commit already: see commitsAtOnce
 	trusts        bool // it runs on a remembered shard: see Settler.trusting

@@ -73,7 +73,6 @@ func (s *Settler) InspectError(b *branch.Branch, e *wire.Error, ownText bool) er
 		if again := look(b, e); again != nil {
 			return again
 		}
-
 	}
 	return nil
 }

@@ -191,7 +191,7 @@ func (in *copyIn) End() error {
 	return nil
 }
 
-// fail ends the COPY on all shards without effect, and reports err to the client as abandon does.
+// fail ends the COPY on all shards without effect, and reports err to the client as fanout.Sender.Abandon does.
 func (in *copyIn) fail(err error) error {
 	for _, b := range in.lanes {
 		if b.InUse {
@@ -234,7 +234,7 @@ func (in *copyIn) FirstShards() ([]topology.ShardID, error) {
 func (in *copyIn) Draw(ctx context.Context, d *router.Drawing) ([]string, error) {
 	s := in.s
 	defer s.numbers.EndRound() // a COPY does not run again
-	if !in.stmt.Computes() {   // the transaction's backends are busy: see session.sequences.DrawsInTransaction
+	if !in.stmt.Computes() {   // the transaction's backends are busy with the COPY
 		defer func(everywhere bool) { s.tx.Everywhere = everywhere }(s.tx.Everywhere)
 		s.tx.Everywhere = false
 	}

@@ -156,7 +156,7 @@ func (s *statement) syncsAhead(b *branch.Branch) bool {
 	return b.Begun && !s.tx.Implicit && !s.tx.Snapshots.Own && (!s.stmt.Extended || s.client.EndsRound())
 }
 
-// scatterCut is scatter or inTurn for a query that needs a cut.
+// scatterCut is fanout.Sender.Scatter or inTurn for a query that needs a cut.
 func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment, first bool) (string, error) {
 	heads := first && (fragments[0].Bind == nil || fragments[0].Heads)
 	queries, err := s.queriesOf(ctx, fragments, cutPortal, lane.ParseHidden)

@@ -28,9 +28,9 @@ type statement struct {
 	query   bool // see execute.Nested
 	writes  bool
 	reuses  bool // it relies on the description that an earlier execution has kept, and has not locked its tables yet
-	checked bool // a nested statement whose caller sees to locate.checkAfter
+	checked bool // a nested statement whose caller asks for relocations afterwards
 
-	cancels  uint32             // clients.Client.cancels when it began
+	cancels  uint32             // clients.Client.CancelCount when it began
 	admitted []topology.ShardID // the shards for which the user's limits were checked
 	final    *branch.Branch     // see execute.Needs
 	numbered bool               // BeforeNumbers was called
@@ -104,7 +104,7 @@ func (s *statement) takeFinal(ctx context.Context, needs execute.Needs) (err err
 	return err
 }
 
-// finalBranch is branch for a text that reads no rows of sharded tables.
+// finalBranch returns the branch for a text that reads no rows of sharded tables.
 func (s *statement) finalBranch(ctx context.Context, shard topology.ShardID) (*branch.Branch, error) {
 	if b := s.final; b != nil && b.Shard == shard && b.InUse {
 		return b, nil

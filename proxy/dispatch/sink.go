@@ -198,7 +198,6 @@ func (s *Dispatcher) inTurn(ctx context.Context, parts []execute.Fragment, numbe
 
 // Merge implements execute.Shards.
 func (s *statement) Merge(ctx context.Context, m execute.Merging, out *execute.Sink) error {
-
 	g := s.fanout.BeginMerge(m)
 	s.merging = g
 	var limit uint32

@@ -48,7 +48,7 @@ func (s *Sender) CopyFrom(b *branch.Branch, c *router.CopyStmt, first, last bool
 			}
 			return nil
 		default:
-			return nil // ErrorResponse: receive reads it
+			return nil // ErrorResponse: Receive reads it
 		}
 	}
 }

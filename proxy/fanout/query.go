@@ -11,7 +11,7 @@ import (
 	"shardproxy/wire"
 )
 
-// QueryAndIdentify is query for a write, with branch.Transaction.AskIdentity behind it.
+// QueryAndIdentify is Query for a write, with branch.Transaction.AskIdentity behind it.
 func (s *Sender) QueryAndIdentify(b *branch.Branch, sql string) error {
 	b.Writes(s.stmt.Args.Keys)
 	s.stmt.BeginAnswer()

@@ -31,9 +31,7 @@ type Sender struct {
 
 // New returns the Sender of a session.
 func New(client *clients.Client, round *attempt.Round, stmt *attempt.Statement, branches *branch.Set) *Sender {
-	return &Sender{
-		cluster: client.Cluster, out: &client.Out, client: client, round: round, stmt: stmt, branches: branches, tx: branches.Tx,
-	}
+	return &Sender{cluster: client.Cluster, out: &client.Out, client: client, round: round, stmt: stmt, branches: branches, tx: branches.Tx}
 }
 
 // dispatch sends a part to its shard without waiting for the answer. rows says that the client gets the rows, first

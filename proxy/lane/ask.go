@@ -97,7 +97,7 @@ func (l *Lane) Run(sql string) ([][]string, error) {
 	return rows, err
 }
 
-// Ask sends a query of the proxy's own within a pipeline. After receive, Lane.Rows has its rows. bind is the body of its Bind after the names.
+// Ask sends a query of the proxy's own within a pipeline. After Receive, Lane.Rows has its rows. bind is the body of its Bind after the names.
 func (l *Lane) Ask(st *backend.Statement, bind []byte) {
 	l.Rows = nil
 	l.SendParse(st, ParseHidden)
@@ -106,13 +106,13 @@ func (l *Lane) Ask(st *backend.Statement, bind []byte) {
 
 // AskBehind sends a query of the proxy's own while the lane may owe the answer to a statement of the client. r says what its row is for.
 func (l *Lane) AskBehind(st *backend.Statement, bind []byte, r Reply) {
-	latest := l.Latest // an error is still about that statement: see session.answers.distrust
+	latest := l.Latest // an error is still about that statement
 	l.SendParse(st, ParseHidden)
 	l.RunOwn(st.Name, bind, r)
 	l.Latest, l.Probed = latest, r == ExecuteIdentity || r == ExecuteReport
 }
 
-// AskDescription sends Parse and Describe. After receive, Lane.Params and Lane.Described have the answer.
+// AskDescription sends Parse and Describe. After Receive, Lane.Params and Lane.Described have the answer.
 func (l *Lane) AskDescription(st *backend.Statement, r Reply) {
 	l.Params, l.Described = nil, nil
 	l.SendParse(st, r)
@@ -133,7 +133,7 @@ func (l *Lane) QueryNow(sql string) error {
 	return l.Receive()
 }
 
-// RunNoticed is run for a statement whose notices go to the output.
+// RunNoticed is Run for a statement whose notices go to the output.
 func (l *Lane) RunNoticed(sql string) error {
 	l.notices = true
 	defer func() { l.notices = false }()

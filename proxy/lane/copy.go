@@ -16,7 +16,7 @@ func (l *Lane) RefusedEarly() error {
 	return l.Receive()
 }
 
-// ReachCopy sends the COPY that a lane has got last, and reads the answers before that to the COPY.
+// ReachCopy sends the COPY that a lane has got last, and reads the answers that come before that of the COPY.
 func (l *Lane) ReachCopy() error {
 	if err := l.Push(); err != nil {
 		return err
@@ -52,7 +52,7 @@ func (l *Lane) BeginCopy(sql string) ([]byte, error) {
 	return m, nil
 }
 
-// EndCopy is receive for a COPY that has got its CopyDone. take gets the notices, unless it is nil.
+// EndCopy is Receive for a COPY that has got its CopyDone. take gets the notices, unless it is nil.
 func (l *Lane) EndCopy(take func(notice []byte)) error {
 	l.copied = take
 	defer func() { l.copied = nil }()

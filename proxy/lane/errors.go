@@ -49,7 +49,7 @@ func (l *Lane) StreamError(err error) error {
 	return l.Lose(err)
 }
 
-// Restored changes a shard's error about a fragment into one about the client's text, by Fragment.Restore.
+// Restored changes a shard's error about a fragment into one about the client's text, by execute.Fragment.Restore.
 func Restored(err error, restore func(*wire.Error)) error {
 	if e, ok := errors.AsType[*ServerError](err); ok && restore != nil {
 		restore(e.Reported())

@@ -12,9 +12,9 @@ import (
 // FilledText is a client's text into which the proxy has put numbers, parameters, or names of views.
 type FilledText struct {
 	SQL      string // the text before that
-	Shape    string // of sql
+	Shape    string // of SQL
 	Inserted []router.Insertion
-	Before   *FilledText // if sql has been made in the same way: how; else nil
+	Before   *FilledText // if SQL has been made in the same way: how; else nil
 }
 
 // OrNil gives f as FilledText.Before.

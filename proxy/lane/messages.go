@@ -20,7 +20,7 @@ func (l *Lane) ExecutePortal(portal string, limit uint32, r Reply) {
 	l.Await(r)
 }
 
-// Close sends Close. kind is as for describe.
+// Close sends Close. kind is as for Describe.
 func (l *Lane) Close(kind byte, name string, r Reply) {
 	l.send(func(dst []byte) []byte { return wire.AppendClose(dst, kind, name) })
 	l.Await(r)
@@ -88,7 +88,7 @@ func (l *Lane) complete() {
 	}
 }
 
-// ReadyToPush is push without the write, so that the caller can flush several lanes at once. It is false if there is nothing to send.
+// ReadyToPush is Push without the write, so that the caller can flush several lanes at once. It is false if there is nothing to send.
 func (l *Lane) ReadyToPush() bool {
 	if !l.Pending() || l.Conn.Unsent() == 0 && (l.Synced || l.pushed) {
 		return false

@@ -8,8 +8,8 @@ import (
 	"shardproxy/wire"
 )
 
-// parse sends Parse. Before that it closes the statement that Hold names: the one used least recently where the backend has too many, or an outdated one of
-// the same name.
+// parse sends Parse. Before that it closes the statement that Conn.Hold names: the one used least recently where the
+// backend has too many, or an outdated one of the same name.
 func (l *Lane) parse(st *backend.Statement, types []byte, r Reply) {
 	if st.Name != "" {
 		if out := l.Conn.Hold(st); out != "" {

@@ -13,7 +13,7 @@ import (
 // ignored all messages up to the next Sync.
 func (l *Lane) Receive() error { return l.ReceiveEach(0, nil) }
 
-// ReceiveTag is receive for a lane that may owe answers after the answer to the client's statement. It returns the command tag of that statement.
+// ReceiveTag is Receive for a lane that may owe answers after the answer to the client's statement. It returns the command tag of that statement.
 func (l *Lane) ReceiveTag() (tag string, err error) {
 	err = l.ReceiveEach(0, func(r Reply) {
 		if r == QueryReply || r == ExecuteTag {
@@ -23,15 +23,15 @@ func (l *Lane) ReceiveTag() (tag string, err error) {
 	return tag, err
 }
 
-// ReceiveAhead is receive for the client's statement, with a question of the proxy behind it in the same write. ask adds the question. Its answer is left to
-// the next receive; after an error the caller must abandon the lane.
+// ReceiveAhead is Receive for the client's statement, with a question of the proxy behind it in the same write. ask adds the question. Its answer is left to
+// the next Receive; after an error the caller must abandon the lane.
 func (l *Lane) ReceiveAhead(ask func()) error {
 	before := len(l.expect)
 	ask()
 	return l.ReceiveEach(len(l.expect)-before, nil)
 }
 
-// ReceiveEach is receive, but leaves the last answers unread. It calls ended, if that is not nil, at the end of each answer.
+// ReceiveEach is Receive, but leaves the last answers unread. It calls ended, if that is not nil, at the end of each answer.
 func (l *Lane) ReceiveEach(unread int, ended func(Reply)) error {
 	if !l.Pending() {
 		return nil
@@ -41,7 +41,7 @@ func (l *Lane) ReceiveEach(unread int, ended func(Reply)) error {
 	}
 	l.undrain = 0
 	var failed error
-	for len(l.expect)-l.next > unread {
+	for l.Owing() > unread {
 		want := l.expect[l.next].Reply
 		err := l.answer()
 		if err == nil {
@@ -229,7 +229,7 @@ var (
 	stops      = wire.TypesOf("123TntCIsEZSGWNA")
 	stopsQuiet = wire.TypesOf("123TntCIsEZSGWDAN") // statements of the proxy's own: their rows too
 	stopsQuery = wire.TypesOf("EZSGWNA")           // a simple Query for the client
-	stopsTag   = wire.TypesOf("CEZSGWNA")          // the same, if the proxy reads its tag: see branch.changed
+	stopsTag   = wire.TypesOf("CEZSGWNA")          // the same, if the proxy reads its tag: see Lane.Changed
 	stopsRows  = wire.TypesOf("TCIEZSGWNA")        // one of several shards that answer together
 )
 
@@ -306,7 +306,7 @@ func (l *Lane) takeMessage(want Reply, typ byte, m []byte) (ends bool) {
 	return false
 }
 
-// ReceiveNoticed is receive. With notices, the client gets the notices of the proxy's own statements, as these fire its triggers.
+// ReceiveNoticed is Receive. With notices, the client gets the notices of the proxy's own statements, as these fire its triggers.
 func (l *Lane) ReceiveNoticed(notices bool) error {
 	l.notices = notices
 	defer func() { l.notices = false }()

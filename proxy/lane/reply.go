@@ -29,7 +29,7 @@ const (
 	QueryRows        Reply = 'r' // like QueryReply, but only the rows: not the first of several shards
 	QueryTag         Reply = 't' // like QueryReply, but only the tag: the rows of the first shard stand for all
 	QueryHidden      Reply = 'q' // a simple Query of the proxy's own: rows go to Lane.Rows
-	QueryBegin       Reply = 'a' // like QueryHidden, for a BEGIN that the next statement does not wait for: see constraints.Settler.beginAlone
+	QueryBegin       Reply = 'a' // like QueryHidden, for a BEGIN that the next statement does not wait for
 	syncReply        Reply = 'S' // ReadyForQuery
 
 	// Messages without a body that the proxy sends after the lane's answers. The value is the message's type.

@@ -97,7 +97,7 @@ func (s *Locator) CheckedAfter(ctx context.Context, t *router.Template, shards [
 		return nil
 	}
 	if !answer.Retract() || !repeats || !s.stmt.NoteRepeat() {
-		if refused := s.fanout.ErrorFor(err); refused != nil { // a attempt.StaleError must not have the statement run again
+		if refused := s.fanout.ErrorFor(err); refused != nil { // an attempt.StaleError must not have the statement run again
 			return refused
 		}
 		return cmp.Or(err, execute.ErrRelocated)

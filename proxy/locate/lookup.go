@@ -302,7 +302,7 @@ func RowKey(entries *topology.Table, key string, null bool) (topology.KeyHash, e
 	return hash, nil
 }
 
-// Locate returns the key hashes that a Locator gives for some hashes of keys. It does not ask for the entries in read.
+// Locate returns the key hashes that a topology.Locator gives for some hashes of keys. It does not ask for the entries in read.
 // The result is nil if entries may be missing.
 func (s *Locator) Locate(
 	ctx context.Context, l *topology.Locator, hashes []topology.KeyHash, read map[router.Entry][]topology.KeyHash,

@@ -54,7 +54,7 @@ func (s *Locator) Retry(ctx context.Context, err error) (bool, error) {
 		s.stmt.History.Retries.Add(s.client.Routes.Snap.Epoch)
 		return true, nil
 	}
-	if known := stale.Early && stale.Fence == 0; !known && s.branches.Map.MustStay() { // claim has found that the session can use the next map
+	if known := stale.Early && stale.Fence == 0; !known && s.branches.Map.MustStay() { // branch.Set.Claim has found that the session can use the next map
 		return false, stale.ForClient(true)
 	}
 	if stale.Fence == 0 { // the next attempt asks the shard, or uses a newer map

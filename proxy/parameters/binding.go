@@ -10,7 +10,7 @@ import (
 // IsBound reports whether SET shardproxy.key or shardproxy.shard has bound the session to a shard.
 func (s *Parameters) IsBound() bool { return s.Bound != topology.NoShard }
 
-// BindTo binds the session to a shard, or with unbound to none. setting and value are those of the SET.
+// BindTo binds the session to a shard, or with topology.NoShard to none. setting and value are those of the SET.
 func (s *Parameters) BindTo(shard topology.ShardID, setting, value string) {
 	s.Bound, s.BoundBy = shard, backend.Setting{Name: setting, Value: value}
 	s.Apply(s.Settings)

@@ -35,21 +35,21 @@ func New(client *clients.Client, block *transaction.Block, round *attempt.Round,
 	}
 }
 
-// Values is the state of parameters. All of it outlives a transaction.
+// Values is the state of Parameters. All of it outlives a transaction.
 type Values struct {
 	Defaults *cluster.Defaults // the values that the session began with
 	Base     *backend.Settings // values from the client's startup message: RESET goes back to them
 	Settings *backend.Settings // values that the session has set, by the startup message or since
 	other    otherOrigin       // the last result of ForBackend
-	Reading  *backend.Settings // values of the parameters by which PostgreSQL reads a statement: see the list of that name
+	Reading  *backend.Settings // values of the parameters by which PostgreSQL reads a statement: see reading
 	Env      *router.Env       // what the router needs to know of the settings
 	Foreign  bool              // client_encoding is not the server's encoding: the proxy cannot hash text keys beyond ASCII
 
 	OwnSnapshots bool // SnapshotSetting lets each shard take its snapshot by itself
 
-	Temporaries *topology.Temporaries // the session's temporary objects, nil for none: see temporary
+	Temporaries *topology.Temporaries // the session's temporary objects, nil for none
 
-	Bound   topology.ShardID // the shard that SET shardproxy.key or shardproxy.shard has bound the session to; else unbound
+	Bound   topology.ShardID // the shard that SET shardproxy.key or shardproxy.shard has bound the session to; else topology.NoShard
 	BoundBy backend.Setting  // that SET
 
 	reported    map[string]string // values as last reported to the client. Sessions share this map until one of them differs
@@ -136,7 +136,7 @@ func (s *Parameters) lastReported(name string) (string, bool) {
 
 // tell reports the value of a parameter to the client, unless the client knows that value.
 func (s *Parameters) tell(name, value string) {
-	if s.stmt.Nesting > 0 { // a routine may set it back: see session.runner.runScript
+	if s.stmt.Nesting > 0 { // a routine may set it back before its end
 		return
 	}
 	if known, _ := s.lastReported(name); known == value || s.reported == nil { // nil: the login is not complete
@@ -279,7 +279,7 @@ func (s *Parameters) ReadAsThen(st *backend.Statement) (there, back string) {
 	return "SELECT " + strings.Join(before, ","), "SELECT " + strings.Join(after, ",")
 }
 
-// Restore is apply for a change that no shard has reported.
+// Restore is Apply for a change that no shard has reported.
 func (s *Parameters) Restore(settings *backend.Settings) {
 	s.Apply(settings)
 	s.Announce()

@@ -93,6 +93,7 @@ func splitOptions(s string) []string {
 	return words
 }
 
+// SnapshotSetting says whether a read over several shards takes a cut ("exact"), or each shard its own snapshot ("shard").
 const SnapshotSetting = "shardproxy.snapshot"
 
 // CheckSnapshotSetting returns an error for a value that SnapshotSetting cannot have.
@@ -104,6 +105,7 @@ func CheckSnapshotSetting(value string) *wire.Error {
 		WithHint("Available values: exact, shard.")
 }
 
+// ReadSetting says whether replicas may answer: see topology.ReadMode.
 const ReadSetting = "shardproxy.read"
 
 // cleanASCII does to application_name what PostgreSQL does.

@@ -12,7 +12,7 @@ import (
 	"shardproxy/topology"
 )
 
-// Share is what a branch counts for in shares.
+// Share is what a branch counts for in cluster.Shares.
 type Share struct {
 	ofUser, ofKey bool
 	user          cluster.UserOn

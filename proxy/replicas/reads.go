@@ -41,7 +41,7 @@ type Reads struct {
 
 	Now     topology.ReadMode // mode of the current statement; ReadUnset: it runs on primaries
 	failed  bool              // a replica could not answer the statement: the primary does
-	Asked   int64             // client.Taken in front of the statement's first message; -1: it is one of several statements
+	Asked   int64             // Client.In.Taken in front of the statement's first message; -1: it is one of several statements
 	doubted bool              // the replica's primary is away and has not confirmed the map: see branch.Set.ConfirmReplicas
 	GoesOn  bool              // the statement continues a cursor or portal, so that it stays on its node
 	Blind   bool              // the statement shows no rows of tables
@@ -59,7 +59,7 @@ func New(
 	return &Reads{cluster: client.Cluster, client: client, block: block, round: round, stmt: stmt, params: params, quota: limits}
 }
 
-// Lasting is the part of reads that outlives a transaction.
+// Lasting is the part of Reads that outlives a transaction.
 type Lasting struct {
 	Base topology.ReadMode // mode that the startup message asks for
 	Mode topology.ReadMode // mode of SET shardproxy.read

@@ -90,14 +90,14 @@ func (s *Reads) Acquire(ctx context.Context, to *cluster.Route, shard topology.S
 		return nil, nil, nil
 	}
 	node.Begin()
-	if !exact { // branch.Set.catchUp counts the others, once the replica has caught up
+	if !exact { // the caller counts an exact read, once the replica has caught up
 		s.cluster.Stats.Reads[cluster.ReadReplica].Add(1)
 	}
 	return node, be, nil
 }
 
 // FreshEnough reports whether a replica has the data that the read mode of the current statement asks for. be is as for
-// shownBy. In mode exact the answer is no, since only branch.Set.catchUp can find out.
+// shownBy. In mode exact the answer is no, since only the replica itself can tell.
 func (s *Reads) FreshEnough(shard topology.ShardID, n *backend.Node, be *backend.Conn) bool {
 	fresh := n.Fresh()
 	if !fresh.After(*s.cluster.InForce.Changed.Load()) {
@@ -174,6 +174,7 @@ func (s *Reads) mayCatchUp(n *backend.Node) bool {
 	return n.Follows(s.End.Timeline) && n.Lag() <= cluster.NotFar && n.Awaits(s.client.Asked)
 }
 
+// anyOne stands for all shards in a token.
 const anyOne = "*"
 
 // Token gives the value of SHOW shardproxy.token.

@@ -157,7 +157,7 @@ func (d *DDL) Alone(ctx context.Context, sql string, shards ...topology.ShardID)
 	for i, b := range branches {
 		if errs[i] == nil {
 			b.Query(sql, lane.QueryTag)
-			_ = b.Conn.Flush() // receive reports a failure
+			_ = b.Conn.Flush() // Receive reports a failure
 		}
 	}
 	for i, b := range branches {

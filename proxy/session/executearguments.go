@@ -107,7 +107,7 @@ func (s *runner) argumentColumns(b *branch.Branch, c *executeCommand, types []by
 	var asText []uint32
 	for i := range len(types) / 4 {
 		oid, column := binary.BigEndian.Uint32(types[4*i:]), "$"+strconv.Itoa(i+1)
-		if a := c.arguments()[i]; namesTime(a) { // lane.Lane.withTime only knows 'now' with a type
+		if a := c.arguments()[i]; namesTime(a) { // branch.Clock only knows 'now' with a type
 			named, err := s.fanout.TypesNamed(b, []uint32{oid})
 			if err != nil {
 				return nil, nil, err

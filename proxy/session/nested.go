@@ -12,7 +12,7 @@ import (
 )
 
 // A nested statement runs within a statement of the client, and in its transaction: for a routine, a policy or a default.
-// It takes the same path as a Query, with a attempt.Statement and an answer of its own.
+// It takes the same path as a Query, with an attempt.Statement and an answer of its own.
 
 // depthMax is how deep statements may be nested. PostgreSQL stops where its stack is full.
 const depthMax = 100

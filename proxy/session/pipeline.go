@@ -234,7 +234,7 @@ func (s *pipeline) syncAll() error {
 	}
 	if len(s.branches.All) > 1 {
 		for _, b := range s.branches.All {
-			_ = b.Conn.Flush() // so that all shards work at the same time; receive reports a failure
+			_ = b.Conn.Flush() // so that all shards work at the same time; Receive reports a failure
 		}
 	}
 	return s.branches.ReceiveAll()

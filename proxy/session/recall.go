@@ -12,7 +12,7 @@ import (
 //
 //	the transaction has just written the parent      there is no failure: the parent is locked            lockedRow
 //	the shard joins the transaction in this round    the round runs again, which costs nothing before     rounds.restart
-//	else                                             the statement runs behind a savepoint                constraints.Settler.trusting
+//	else                                             the statement runs behind a savepoint                constraints.Settler.RunRecalled
 
 // lockedRow is a row that a try has written, by its entry.
 type lockedRow struct {

@@ -107,7 +107,7 @@ func (r *repeatable) noteBind(s *pipeline, p *prepared, body []byte) {
 	}
 }
 
-// noteExecute sets stmt.attempt.onlyStatement: whether the statement is the only one of its transaction, so that it can run again.
+// noteExecute sets attempt.Attempt.OnlyStatement: whether the statement is the only one of its transaction, so that it can run again.
 func (r *repeatable) noteExecute(s *pipeline, at *portal, body []byte) {
 	if !r.runs {
 		r.executes++
@@ -135,7 +135,7 @@ func (s *rounds) end(ctx context.Context) {
 
 	s.branches.EndRound(ctx)
 	if s.answers.hasNotifications() {
-		_ = s.answers.passNotifications() // the loss of the listening backend ends the session when it rests
+		_ = s.answers.passNotifications() // the loss of the listening backend ends the session at its next Pause
 	}
 	s.constraints.EndRound()
 	s.numbers.EndRound()

@@ -25,7 +25,7 @@ import (
 type routine struct {
 	*runner
 	ctx     context.Context
-	cancels uint32 // clients.Client.cancels when it began
+	cancels uint32 // clients.Client.CancelCount when it began
 	began   time.Time
 	called  string        // statement_timestamp(), as txtime.Query gives it
 	timeout time.Duration // statement_timeout, which a shard only applies to each statement of the routine

@@ -42,12 +42,12 @@ func (s *runner) Draw(ctx context.Context, d *router.Drawing) ([]string, error) 
 	return s.sequences.drawWith(ctx, d, clientParams{})
 }
 
-// drawWith is draw for a statement with parameters.
+// drawWith is Draw for a statement with parameters.
 func (s *sequences) drawWith(ctx context.Context, d *router.Drawing, params clientParams) ([]string, error) {
 	return s.numbers.Draw(ctx, d, func(one router.Draw) (string, error) { return s.textOf(ctx, one, params) })
 }
 
-// textOf is draw for one value that is no number of a sequence.
+// textOf is Draw for one value that is no number of a sequence.
 func (s *sequences) textOf(ctx context.Context, d router.Draw, params clientParams) (string, error) {
 	switch d.Verb {
 	case router.DrawComputed:

@@ -16,7 +16,6 @@ import (
 // takeError handles an ErrorResponse of a backend. The client gets it, unless the proxy itself has asked, or the
 // statement can be run again.
 func (s *answers) takeError(b *branch.Branch, e *wire.Error, m []byte, want lane.Reply) error {
-
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintEpoch {
 		if stale := s.branches.Map.NoteFenced(b); stale != nil {
 			return stale

@@ -70,7 +70,7 @@ func (s *clientSession) watchBranch(b *branch.Branch) error {
 		_ = s.client.In.Conn().SetReadDeadline(time.Time{})
 		ending := s.client.IsEnding()
 		if ending {
-			_ = s.client.In.Conn().SetReadDeadline(time.Unix(1, 0)) // so that serve is woken, too
+			_ = s.client.In.Conn().SetReadDeadline(time.Unix(1, 0)) // so that the loop of package clients is woken, too
 		}
 		switch {
 		case got.err == nil:
@@ -81,7 +81,7 @@ func (s *clientSession) watchBranch(b *branch.Branch) error {
 			return s.passFatal(b.Lose(got.err))
 		}
 		if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) || ending {
-			return nil // serve reads the message or the error again
+			return nil // package clients reads the message or the error again
 		}
 	}
 }

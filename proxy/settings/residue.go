@@ -23,9 +23,9 @@ import (
 // Keeper follows the session state that triggers, defaults, policies and functions leave on backends (router.Residue), and keeps that state from
 // other sessions. A statement without such code costs nothing here.
 //
-//	expect ──► branch.Set.Enter flags each branch ──► read, within a transaction: before the next statement; the other shards get SET LOCAL
-//	                                          └─► read, after the transaction: the session takes the settings over, and keeps a backend
-//	                                              with locks or other objects; any other backend is reset
+//	Expect ──► NoteEntering flags each branch ─┬─► read, within a transaction: before the next statement; the other shards get SET LOCAL
+//	                                           └─► read, after the transaction: the session takes the settings over, and keeps a backend
+//	                                               with locks or other objects; any other backend is reset
 type Keeper struct {
 	out      *output.Output
 	client   *clients.Client
@@ -43,9 +43,7 @@ type Keeper struct {
 func New(
 	client *clients.Client, round *attempt.Round, params *parameters.Parameters, reads *replicas.Reads, branches *branch.Set, sender *fanout.Sender,
 ) *Keeper {
-	return &Keeper{
-		out: &client.Out, client: client, round: round, params: params, reads: reads, branches: branches, tx: branches.Tx, fanout: sender,
-	}
+	return &Keeper{out: &client.Out, client: client, round: round, params: params, reads: reads, branches: branches, tx: branches.Tx, fanout: sender}
 }
 
 // expected is the residue that the statements of a transaction may have left.
@@ -66,7 +64,7 @@ func (s *Keeper) Expect(t *router.Template) {
 	}
 }
 
-// Executes is expect for a statement that is about to be executed. sql is its text.
+// Executes is Expect for a statement that is about to be executed. sql is its text.
 func (s *Keeper) Executes(t *router.Template, sql string) {
 	s.Expect(t)
 	if s.expected.running = t.State.Residue != nil; s.expected.running && t.State.Residue.Unnamed {

@@ -155,7 +155,7 @@ func (s *Keeper) FollowCalls(calls []router.SetStmt, shard topology.ShardID) err
 	}
 	want := s.params.Settings
 	for _, set := range calls {
-		if set.Name == "" || set.Local && !s.tx.Open { // residue finds a setting whose name is not in the text
+		if set.Name == "" || set.Local && !s.tx.Open { // the query for residue finds a setting whose name is not in the text
 			continue
 		}
 		value, err := s.show(b, set.Name)
@@ -175,7 +175,7 @@ func (s *Keeper) FollowCalls(calls []router.SetStmt, shard topology.ShardID) err
 		}
 	}
 	if want != s.params.Settings {
-		b.Conn.Settings = s.params.ForBackend(b.Conn, want) // enter brings the other branches to these settings
+		b.Conn.Settings = s.params.ForBackend(b.Conn, want) // branch.Set.Enter brings the other branches to these settings
 		s.params.Apply(want)
 	}
 	return nil
