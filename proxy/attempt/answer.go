@@ -12,6 +12,13 @@ const HoldMax = 1 << 20
 // BeginAnswer must be called before the shards get the statement.
 func (s *Statement) BeginAnswer() { s.Attempt.Start = s.out.Position() }
 
+// BeginPart is BeginAnswer for a step that can be undone alone, until end. The rows of earlier steps stay.
+func (s *Statement) BeginPart() (end func()) {
+	outer := s.Attempt.Start
+	s.BeginAnswer()
+	return func() { s.Attempt.Start = outer }
+}
+
 // HoldsAnswer reports whether the client has been sent no part of the attempt's answer.
 func (s *Statement) HoldsAnswer() bool { return s.out.Holds(s.Attempt.Start) }
 
@@ -79,11 +86,4 @@ func (r *Round) rewind(taken int64, given output.Position) bool {
 	}
 	r.out.Uncork()
 	return r.out.TakeBack(given)
-}
-
-// BeginPart is BeginAnswer for a step that can be undone alone, until end. The rows of earlier steps stay.
-func (s *Statement) BeginPart() (end func()) {
-	outer := s.Attempt.Start
-	s.BeginAnswer()
-	return func() { s.Attempt.Start = outer }
 }

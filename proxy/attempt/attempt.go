@@ -37,6 +37,12 @@ type History struct {
 	Retries   Retries
 }
 
+// EvaluatedArguments are the values of an EXECUTE with this text. Further attempts use them, since an argument may have effects.
+type EvaluatedArguments struct {
+	SQL     string
+	Message wire.Bind
+}
+
 // Retries counts how often a statement had to run again by one map. A new map sets the count back: while maps follow each other quickly, each
 // may be outdated before the statement has backends on all its shards.
 type Retries struct {
@@ -65,6 +71,13 @@ func (r *Retries) Add(by topology.Epoch) {
 
 // TooMany reports whether no further attempt by a map may follow.
 func (r *Retries) TooMany(by topology.Epoch) bool { return r.by == by && r.Times >= RefusalsMax }
+
+// Followed is what the earlier attempts of a statement have learned of relocations.
+type Followed struct {
+	Times     int
+	States    execute.RelocationStates
+	Unsettled transaction.Groups // shards whose relocations may still have prepared entries
+}
 
 // MayRepeat reports whether the current statement, which failed with err, can run again without the client's noticing.
 func (s *Statement) MayRepeat(err error) bool {
@@ -103,19 +116,6 @@ func (s *Statement) FollowAgain(harmless bool) error {
 		return again
 	}
 	return execute.ErrRelocated
-}
-
-// EvaluatedArguments are the values of an EXECUTE with this text. Further attempts use them, since an argument may have effects.
-type EvaluatedArguments struct {
-	SQL     string
-	Message wire.Bind
-}
-
-// Followed is what the earlier attempts of a statement have learned of relocations.
-type Followed struct {
-	Times     int
-	States    execute.RelocationStates
-	Unsettled transaction.Groups // shards whose relocations may still have prepared entries
 }
 
 // NoteRepeat counts a further attempt of the statement, and reports whether there may be one.

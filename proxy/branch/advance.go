@@ -7,51 +7,6 @@ import (
 	"shardproxy/shard/globalindex"
 )
 
-// gidFor returns the name of the transaction's commit in two phases, if a shard decides it. The name changes with that shard.
-func (tx *Transaction) gidFor(decider *Branch) string {
-	if name := tx.client.ShardName(decider.Shard); tx.gid == "" || tx.decider != name {
-		tx.gid, tx.decider = transaction.NewGID(tx.cluster.Config.Cluster, name), name
-	}
-	return tx.gid
-}
-
-// useAdvance names a commit, and notes what statements for entries have done for it ahead.
-func (tx *Transaction) useAdvance(commit *transaction.TwoPhase, first *Branch, others []*Branch) {
-	gid := tx.gidFor(first)
-	commit.Recorded = first.recordOf == gid
-	if commit.Recorded && slices.ContainsFunc(others, func(b *Branch) bool { return b.namedIn != gid }) { // that record stays, and decides about no part
-		commit.Recorded, tx.gid = false, ""
-	}
-	commit.GID, commit.Held = tx.gidFor(first), make(map[string]transaction.Groups)
-	for _, b := range others {
-		if b.heldFor == commit.GID {
-			commit.Held[tx.client.ShardName(b.Shard)] = b.held
-		}
-	}
-}
-
-// holdAhead returns the condition by which a branch takes the locks of its prepared part now, and not by a statement of the commit. It is "" if the branch has
-// them, is likely to decide, or could lose them by a return to a savepoint.
-func (tx *Transaction) holdAhead(b *Branch, others transaction.Groups) string {
-	var decider *Branch
-	for _, other := range tx.set.All {
-		if other.Begun && other.Wrote && (decider == nil || other.turn() < decider.turn()) {
-			decider = other
-		}
-	}
-	if decider == b || tx.stmt.Attempt.Savepoints > 0 || tx.Has(func(e transaction.Logged) bool { return e.Savepoint != "" }) {
-		return ""
-	}
-	if gid := tx.gidFor(decider); b.heldFor != gid {
-		b.heldFor, b.held = gid, 0
-	}
-	lacking := others &^ b.held
-	if b.held |= lacking; lacking == 0 {
-		return ""
-	}
-	return transaction.HoldPartCondition(b.heldFor, tx.client.ShardName(b.Shard), lacking)
-}
-
 // TakeReport returns the answer to lane.ExecuteReport, and notes what the shard has said or done beside it.
 func (tx *Transaction) TakeReport(b *Branch) (globalindex.Report, error) {
 	r, err := globalindex.ParseReport(b.report, tx.params.Foreign)
@@ -102,4 +57,49 @@ func (tx *Transaction) BeforeEntries(b *Branch, others transaction.Groups, remov
 		before = append(before, hold)
 	}
 	return before
+}
+
+// gidFor returns the name of the transaction's commit in two phases, if a shard decides it. The name changes with that shard.
+func (tx *Transaction) gidFor(decider *Branch) string {
+	if name := tx.client.ShardName(decider.Shard); tx.gid == "" || tx.decider != name {
+		tx.gid, tx.decider = transaction.NewGID(tx.cluster.Config.Cluster, name), name
+	}
+	return tx.gid
+}
+
+// useAdvance names a commit, and notes what statements for entries have done for it ahead.
+func (tx *Transaction) useAdvance(commit *transaction.TwoPhase, first *Branch, others []*Branch) {
+	gid := tx.gidFor(first)
+	commit.Recorded = first.recordOf == gid
+	if commit.Recorded && slices.ContainsFunc(others, func(b *Branch) bool { return b.namedIn != gid }) { // that record stays, and decides about no part
+		commit.Recorded, tx.gid = false, ""
+	}
+	commit.GID, commit.Held = tx.gidFor(first), make(map[string]transaction.Groups)
+	for _, b := range others {
+		if b.heldFor == commit.GID {
+			commit.Held[tx.client.ShardName(b.Shard)] = b.held
+		}
+	}
+}
+
+// holdAhead returns the condition by which a branch takes the locks of its prepared part now, and not by a statement of the commit. It is "" if the branch has
+// them, is likely to decide, or could lose them by a return to a savepoint.
+func (tx *Transaction) holdAhead(b *Branch, others transaction.Groups) string {
+	var decider *Branch
+	for _, other := range tx.set.All {
+		if other.Begun && other.Wrote && (decider == nil || other.turn() < decider.turn()) {
+			decider = other
+		}
+	}
+	if decider == b || tx.stmt.Attempt.Savepoints > 0 || tx.Has(func(e transaction.Logged) bool { return e.Savepoint != "" }) {
+		return ""
+	}
+	if gid := tx.gidFor(decider); b.heldFor != gid {
+		b.heldFor, b.held = gid, 0
+	}
+	lacking := others &^ b.held
+	if b.held |= lacking; lacking == 0 {
+		return ""
+	}
+	return transaction.HoldPartCondition(b.heldFor, tx.client.ShardName(b.Shard), lacking)
 }

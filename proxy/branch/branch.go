@@ -90,6 +90,12 @@ type inBlock struct {
 	held     transaction.Groups // for these groups
 }
 
+// clear resets a branch, and keeps its buffers for reuse.
+func (b *Branch) clear(be *backend.Conn) {
+	b.Reset(be)
+	b.tenure = tenure{keys: b.keys}
+}
+
 // leave notes that the transaction has ended on the branch.
 func (b *Branch) leave() {
 	b.SetBlock(false)

@@ -117,6 +117,12 @@ func (tx *Transaction) BeginImplicit() error {
 	return nil
 }
 
+// OpenImplicit opens a transaction that the client has not asked for, while no backend has unsynced work. sql is its BEGIN.
+func (tx *Transaction) OpenImplicit(sql string) {
+	tx.begin(sql, tx.params.Settings)
+	tx.Implicit = true
+}
+
 // KeepPipelineOpen must be called before the proxy sends a simple Query of its own: without a transaction block that
 // would commit the work of the client's pipeline.
 func (tx *Transaction) KeepPipelineOpen() error {
@@ -256,12 +262,6 @@ func (tx *Transaction) NoteReadOnly(t *router.Template) {
 	prelude, _ := tx.Prelude("")
 	tx.OnlyReads = tx.client.Routes.Replicated && tx.Open && !tx.Failed && t.Utility.Tx.Read && !settled &&
 		!strings.Contains(strings.ToLower(prelude), "serializable")
-}
-
-// OpenImplicit opens a transaction that the client has not asked for, while no backend has unsynced work. sql is its BEGIN.
-func (tx *Transaction) OpenImplicit(sql string) {
-	tx.begin(sql, tx.params.Settings)
-	tx.Implicit = true
 }
 
 // ReadsCommitted reports whether the open transaction is READ COMMITTED. It asks the backend, because settings of the

@@ -64,6 +64,9 @@ type cut struct {
 	ahead          []int   // of each branch: how many answers it owes for Run
 }
 
+// BindsEach reports whether each query takes its own snapshots, and these have to be a cut.
+func (s *Cuts) BindsEach() bool { return s.reads.TakesCuts() && !s.tx.Snapshots.Kept }
+
 // Take has branches take snapshots that are a cut. Afterwards they owe the answers for how.Run.
 func (s *Cuts) Take(ctx context.Context, branches []*Branch, how Snapshotting) error {
 	n := len(branches)
@@ -319,6 +322,3 @@ func (c *cut) endOutside(i int) {
 		c.on[i].Sync()
 	}
 }
-
-// BindsEach reports whether each query takes its own snapshots, and these have to be a cut.
-func (s *Cuts) BindsEach() bool { return s.reads.TakesCuts() && !s.tx.Snapshots.Kept }

@@ -25,57 +25,6 @@ import (
 // So a proxy without news from the catalog or its peers learns from the shards themselves that its map is outdated for them. It goes on
 // working with all other shards.
 
-// askFence asks the branch's shard for the epoch of its fence. If the transaction there reads by an old snapshot, the answer is used only
-// for this transaction. last is the earlier answer, nil if there is none.
-func (s *Map) askFence(b *Branch, last *backend.Lease) (*backend.Lease, error) {
-	pool := b.Conn.Pool()
-	defer pool.Renewed()
-	at, outside := time.Now(), !b.Begun && b.Synced
-	if b.Conn.Status == 'E' {
-		return &backend.Lease{At: at}, nil // the transaction has failed there: only its end can follow
-	}
-	view := last != nil && last.View
-	if last == nil || !last.Fenced || !view && s.cluster.Snapshot().Schema.Levels.Needed > 0 {
-		rows, err := b.Run(fence.IsInstalled)
-		if err != nil {
-			return nil, err
-		}
-		if len(rows) == 0 || rows[0][0] != "t" {
-			lease := &backend.Lease{At: at}
-			pool.SetLease(lease)
-			return lease, nil
-		}
-		view = rows[0][1] == "t"
-	}
-	rows, err := b.Run(fence.ReadEpoch(view))
-	var server *lane.ServerError
-	if errors.As(err, &server) {
-		pool.SetLease(nil)
-		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s cannot be read: %s", s.client.ShardName(b.Shard), server.Message).
-			WithHint("shardctl fence check tells what is wrong with it.")
-	}
-	if err != nil {
-		return nil, err
-	}
-	if len(rows) != 1 || len(rows[0]) != 3 {
-		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", s.client.ShardName(b.Shard)).
-			WithHint("shardctl fence install mends it.")
-	}
-	if refusal := s.cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
-		pool.SetLease(nil)
-		return nil, refusal
-	}
-	lease := &backend.Lease{At: at, Fenced: true, View: view, Epoch: topology.Epoch(backend.ParseUint(rows[0][0]))}
-	if outside || rows[0][1] == "read committed" {
-		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch {
-			// The epoch went back: a dump may have been restored on the server. New connections are checked for that.
-			s.cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })
-		}
-		pool.SetLease(lease)
-	}
-	return lease, nil
-}
-
 // NoteFenced is called after the fence of a shard has refused a write of an older map. It returns an *attempt.StaleError if the statement can run
 // again: see attempt.Statement.MayRepeat.
 func (s *Map) NoteFenced(b *Branch) error {
@@ -177,4 +126,55 @@ func (s *Map) stamp(b *Branch) error {
 		b.stamped = epoch
 	}
 	return nil
+}
+
+// askFence asks the branch's shard for the epoch of its fence. If the transaction there reads by an old snapshot, the answer is used only
+// for this transaction. last is the earlier answer, nil if there is none.
+func (s *Map) askFence(b *Branch, last *backend.Lease) (*backend.Lease, error) {
+	pool := b.Conn.Pool()
+	defer pool.Renewed()
+	at, outside := time.Now(), !b.Begun && b.Synced
+	if b.Conn.Status == 'E' {
+		return &backend.Lease{At: at}, nil // the transaction has failed there: only its end can follow
+	}
+	view := last != nil && last.View
+	if last == nil || !last.Fenced || !view && s.cluster.Snapshot().Schema.Levels.Needed > 0 {
+		rows, err := b.Run(fence.IsInstalled)
+		if err != nil {
+			return nil, err
+		}
+		if len(rows) == 0 || rows[0][0] != "t" {
+			lease := &backend.Lease{At: at}
+			pool.SetLease(lease)
+			return lease, nil
+		}
+		view = rows[0][1] == "t"
+	}
+	rows, err := b.Run(fence.ReadEpoch(view))
+	var server *lane.ServerError
+	if errors.As(err, &server) {
+		pool.SetLease(nil)
+		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s cannot be read: %s", s.client.ShardName(b.Shard), server.Message).
+			WithHint("shardctl fence check tells what is wrong with it.")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(rows) != 1 || len(rows[0]) != 3 {
+		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", s.client.ShardName(b.Shard)).
+			WithHint("shardctl fence install mends it.")
+	}
+	if refusal := s.cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
+		pool.SetLease(nil)
+		return nil, refusal
+	}
+	lease := &backend.Lease{At: at, Fenced: true, View: view, Epoch: topology.Epoch(backend.ParseUint(rows[0][0]))}
+	if outside || rows[0][1] == "read committed" {
+		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch {
+			// The epoch went back: a dump may have been restored on the server. New connections are checked for that.
+			s.cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })
+		}
+		pool.SetLease(lease)
+	}
+	return lease, nil
 }

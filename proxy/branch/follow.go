@@ -21,6 +21,24 @@ import (
 // Map decides by which map the session works, and has the fences of the shards confirm that map.
 type Map struct{ *parts }
 
+// AdoptLatest moves the session to the newest map, if its transaction allows that, and returns the snapshot to plan with. Backends on shards that
+// have left the map are closed.
+func (s *Map) AdoptLatest() *topology.Snapshot {
+	latest := s.cluster.Snapshot()
+	if latest.Epoch != s.client.Routes.Snap.Epoch {
+		if s.adoptMap() {
+			latest = s.cluster.Snapshot()
+		}
+		if latest.Epoch != s.client.Routes.Snap.Epoch {
+			latest = s.client.Routes.Snap.WithSchema(latest.Schema)
+		}
+	}
+	if s.tx.Own != nil {
+		return s.tx.Own
+	}
+	return latest
+}
+
 // MustStay reports whether the session must keep its map if the next one has other owners for some keys. That is so
 // within a pipeline, and in a transaction that reads from one snapshot. It may have to ask a shard for the isolation
 // level.
@@ -145,22 +163,4 @@ func (s *Map) adoptMap() bool {
 	}
 	s.set.orphaned = cmp.Or(s.params.Rebind(now), s.set.orphaned)
 	return true
-}
-
-// AdoptLatest moves the session to the newest map, if its transaction allows that, and returns the snapshot to plan with. Backends on shards that
-// have left the map are closed.
-func (s *Map) AdoptLatest() *topology.Snapshot {
-	latest := s.cluster.Snapshot()
-	if latest.Epoch != s.client.Routes.Snap.Epoch {
-		if s.adoptMap() {
-			latest = s.cluster.Snapshot()
-		}
-		if latest.Epoch != s.client.Routes.Snap.Epoch {
-			latest = s.client.Routes.Snap.WithSchema(latest.Schema)
-		}
-	}
-	if s.tx.Own != nil {
-		return s.tx.Own
-	}
-	return latest
 }

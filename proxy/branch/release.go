@@ -11,44 +11,8 @@ import (
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/lane"
 	"shardproxy/router"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
-
-// ResetWaiter prepares clients.Client.Waiter for the next wait for a backend.
-func (s *Set) ResetWaiter() {
-	w := &s.client.Waiter
-	w.Anew()
-	w.Inside, w.Wary = len(s.All) > 0, s.round.Times > 0
-	w.Brief = slices.ContainsFunc(s.All, func(b *Branch) bool { return b.Begun || !b.Pinned })
-}
-
-func (s *Set) newBranch(be *backend.Conn) (b *Branch) {
-	if n := len(s.spare); n > 0 {
-		b, s.spare = s.spare[n-1], s.spare[:n-1]
-	} else {
-		b = &Branch{set: s}
-		b.Attach(s.out, (*owner)(b), s.observer.ClientOf(b))
-	}
-	b.clear(be)
-	return b
-}
-
-// clear resets a branch, and keeps its buffers for reuse.
-func (b *Branch) clear(be *backend.Conn) {
-	b.Reset(be)
-	b.tenure = tenure{keys: b.keys}
-}
-
-// On returns the session's branch on a shard, or nil.
-func (s *Set) On(shard topology.ShardID) *Branch {
-	for _, b := range s.All {
-		if b.Shard == shard {
-			return b
-		}
-	}
-	return nil
-}
 
 // Drop removes a branch from the session and gives its backend back to the pool.
 func (s *Set) Drop(b *Branch) {
@@ -113,6 +77,31 @@ func (s *Set) Release() {
 		}
 	}
 	s.endWide()
+}
+
+// EndRound gives back what no transaction needs, and tells the proxy of a committed change of the schema.
+func (s *Set) EndRound(ctx context.Context) {
+	s.Release()
+	s.quota.EndScatter()
+	if !s.tx.Open {
+		s.cluster.Stats.Transactions.Add(1)
+		if s.tx.SchemaChanged {
+			own, changes := s.tx.Own, s.tx.Changes
+			s.tx.SchemaChanged, s.tx.Own, s.tx.Changes = false, nil, nil
+			if err := s.cluster.Schema.Follow(ctx, own, changes); err != nil {
+				s.client.Logger().Warn("the schema could not be read after a change", "error", err)
+			}
+			if tell := s.cluster.Config.SchemaChanged; tell != nil {
+				tell()
+			}
+		}
+	}
+	if h := s.tx.TableHold; h != nil {
+		h.Rests.Store(s.tx.Failed)
+		if !s.tx.Open || s.tx.Lost() {
+			s.Schema.EndTableHold()
+		}
+	}
 }
 
 // adoptBlock makes the transaction that is open on a backend that of the session.
@@ -208,18 +197,6 @@ func (s *Set) OrphanError() error {
 	}
 	return wire.Fatalf(wire.CodeAdminShutdown, "the state of this session on shard %s was lost with its connection", s.orphaned).
 		WithHint("It listened, held a lock, or had temporary tables. Connect again.")
-}
-
-// FirstBegun returns the branch with the lowest shard number in the transaction, or nil.
-// The order matters because the proxy knows the schema of the cluster's first shard.
-func (s *Set) FirstBegun() *Branch {
-	var first *Branch
-	for _, b := range s.All {
-		if b.Begun && (first == nil || b.Shard < first.Shard) {
-			first = b
-		}
-	}
-	return first
 }
 
 // ReleaseFrom gives back the backends that a read has taken since it had so many, unless a transaction needs them.

@@ -1,7 +1,6 @@
 package branch
 
 import (
-	"context"
 	"slices"
 
 	"shardproxy/proxy/cluster"
@@ -62,29 +61,4 @@ func (s *Set) MayRestartWith(shard topology.ShardID) bool {
 	round := s.client.Round()
 	earlier := func(b *Branch) bool { return b.Begun && b.joinedIn != round && (b.Shard == shard || b.usedIn == round) }
 	return !slices.ContainsFunc(s.All, earlier) && !s.round.Dead && s.MayRestart() && (!s.stmt.Extended || s.client.EndsRound())
-}
-
-// EndRound gives back what no transaction needs, and tells the proxy of a committed change of the schema.
-func (s *Set) EndRound(ctx context.Context) {
-	s.Release()
-	s.quota.EndScatter()
-	if !s.tx.Open {
-		s.cluster.Stats.Transactions.Add(1)
-		if s.tx.SchemaChanged {
-			own, changes := s.tx.Own, s.tx.Changes
-			s.tx.SchemaChanged, s.tx.Own, s.tx.Changes = false, nil, nil
-			if err := s.cluster.Schema.Follow(ctx, own, changes); err != nil {
-				s.client.Logger().Warn("the schema could not be read after a change", "error", err)
-			}
-			if tell := s.cluster.Config.SchemaChanged; tell != nil {
-				tell()
-			}
-		}
-	}
-	if h := s.tx.TableHold; h != nil {
-		h.Rests.Store(s.tx.Failed)
-		if !s.tx.Open || s.tx.Lost() {
-			s.Schema.EndTableHold()
-		}
-	}
 }

@@ -6,6 +6,13 @@ import (
 	"shardproxy/shard/globalindex"
 )
 
+// These statements give a transaction another role, and take it back. A setting keeps the former role, so that a rollback to a savepoint undoes both.
+const (
+	resumeRoleSQL = "SELECT pg_catalog.set_config('role', r, true), pg_catalog.set_config('shardproxy.role', '', true)" +
+		" FROM pg_catalog.current_setting('shardproxy.role', true) r WHERE r OPERATOR(pg_catalog.<>) ''"
+	keepRoleSQL = "SELECT pg_catalog.set_config('shardproxy.role', pg_catalog.current_setting('role'), true)"
+)
+
 // AssumeRole gives a branch in a transaction a role, or with "" the session's role again.
 // It reports whether it has sent something.
 func (tx *Transaction) AssumeRole(b *Branch, want string) bool {
@@ -50,10 +57,3 @@ func (tx *Transaction) GivePolicyValues(b *Branch, want *PolicyValues) {
 		b.AskBehind(&backend.Statement{SQL: globalindex.SetPolicyValues}, *want, lane.ExecuteHidden)
 	}
 }
-
-// These statements give a transaction another role, and take it back. A setting keeps the former role, so that a rollback to a savepoint undoes both.
-const (
-	resumeRoleSQL = "SELECT pg_catalog.set_config('role', r, true), pg_catalog.set_config('shardproxy.role', '', true)" +
-		" FROM pg_catalog.current_setting('shardproxy.role', true) r WHERE r OPERATOR(pg_catalog.<>) ''"
-	keepRoleSQL = "SELECT pg_catalog.set_config('shardproxy.role', pg_catalog.current_setting('role'), true)"
-)

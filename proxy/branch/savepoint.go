@@ -50,6 +50,13 @@ func (tx *Transaction) Savepointed(trial bool, f func() (string, error)) (string
 	return tag, err
 }
 
+// SetSavepoints has a branch set the savepoints that the current attempt asks for.
+func (tx *Transaction) SetSavepoints(b *Branch) {
+	for ; b.savepoints < tx.stmt.Attempt.Savepoints; b.savepoints++ {
+		b.Execute("SAVEPOINT " + conflictSavepoint)
+	}
+}
+
 // savepoint runs SAVEPOINT, RELEASE and ROLLBACK TO on every backend of the transaction.
 func (tx *Transaction) savepoint(ctx context.Context, t *router.Template, sql string) error {
 	verb := t.Utility.Tx.Verb
@@ -112,11 +119,4 @@ func (tx *Transaction) savepoint(ctx context.Context, t *router.Template, sql st
 		tx.out.Complete("ROLLBACK")
 	}
 	return nil
-}
-
-// SetSavepoints has a branch set the savepoints that the current attempt asks for.
-func (tx *Transaction) SetSavepoints(b *Branch) {
-	for ; b.savepoints < tx.stmt.Attempt.Savepoints; b.savepoints++ {
-		b.Execute("SAVEPOINT " + conflictSavepoint)
-	}
 }

@@ -68,6 +68,28 @@ func NewSet(
 	return p.set
 }
 
+// On returns the session's branch on a shard, or nil.
+func (s *Set) On(shard topology.ShardID) *Branch {
+	for _, b := range s.All {
+		if b.Shard == shard {
+			return b
+		}
+	}
+	return nil
+}
+
+// FirstBegun returns the branch with the lowest shard number in the transaction, or nil.
+// The order matters because the proxy knows the schema of the cluster's first shard.
+func (s *Set) FirstBegun() *Branch {
+	var first *Branch
+	for _, b := range s.All {
+		if b.Begun && (first == nil || b.Shard < first.Shard) {
+			first = b
+		}
+	}
+	return first
+}
+
 // Use returns the session's backend on a shard, ready for a statement: with the session's settings and map, and within its transaction if
 // one is open. A plain BEGIN and the epoch of the map leave in the same write as the statement; all else is waited for, see Enter.
 func (s *Set) Use(ctx context.Context, shard topology.ShardID) (*Branch, error) {
@@ -151,6 +173,25 @@ func (s *Set) acquire(ctx context.Context, shard topology.ShardID) (*Branch, err
 	s.All, b.InUse = append(s.All, b), true
 	s.client.NoteBackend(be)
 	return b, nil
+}
+
+// ResetWaiter prepares clients.Client.Waiter for the next wait for a backend.
+func (s *Set) ResetWaiter() {
+	w := &s.client.Waiter
+	w.Anew()
+	w.Inside, w.Wary = len(s.All) > 0, s.round.Times > 0
+	w.Brief = slices.ContainsFunc(s.All, func(b *Branch) bool { return b.Begun || !b.Pinned })
+}
+
+func (s *Set) newBranch(be *backend.Conn) (b *Branch) {
+	if n := len(s.spare); n > 0 {
+		b, s.spare = s.spare[n-1], s.spare[:n-1]
+	} else {
+		b = &Branch{set: s}
+		b.Attach(s.out, (*owner)(b), s.observer.ClientOf(b))
+	}
+	b.clear(be)
+	return b
 }
 
 // warmTime is how long warm waits for logins. A server that hangs is left to acquire, which knows of failovers.
@@ -300,6 +341,9 @@ func (s *Set) ApplySettings(b *Branch) error {
 	return nil
 }
 
+// ErrClosedIdle says that the server closed a connection while it was idle.
+var ErrClosedIdle = errors.New("the server had closed the connection")
+
 // IsConnected reports whether the server still holds the branch's connection. It looks only before a write outside of a transaction: if such a write gets
 // no answer, it may have taken effect, and cannot be run again.
 func (s *Set) IsConnected(b *Branch) bool {
@@ -322,9 +366,6 @@ func (s *Set) CancelBranches(ctx context.Context, branches []*Branch) {
 	}
 	backend.CancelAll(ctx, busy)
 }
-
-// ErrClosedIdle says that the server closed a connection while it was idle.
-var ErrClosedIdle = errors.New("the server had closed the connection")
 
 // Nest is for a nested statement, until end. To that statement the transaction is a block of the client's, which it must not end.
 func (s *Set) Nest() (end func()) {

@@ -20,6 +20,50 @@ import (
 //	statement ──► the present shards ──► Step ─┬─► a shard that joins later: replayOn
 //	                                           └─► COMMIT: an entry of the journal
 
+// Skippable returns the shards that a change leaves out if they can run it later.
+func (s *Schema) Skippable(ctx context.Context) ([]topology.ShardID, error) {
+	others := s.shardsBeside(s.requiredShards())
+	if s.tx.Replays() {
+		return others, nil
+	}
+	return s.awayAmong(ctx, others)
+}
+
+// BeginChange is the first step of a schema change on the present shards. skipped is the number of the others.
+func (s *Schema) BeginChange(ctx context.Context, t *router.Template, present []topology.ShardID, skipped int) error {
+	s.tx.defines = s.tx.defines || !t.Traits.Block && len(present)+skipped > 1
+	if err := s.lockPolitely(ctx, t, present); err != nil || skipped == 0 {
+		return err
+	}
+	if err := s.beginSteps(ctx, present, s.stmt.Attempt.OwnsBlock && !s.params.Modes().ReadOnly); err != nil {
+		return err
+	}
+	s.Record(&transaction.Step{Defines: t.Shape})
+	return nil
+}
+
+// Record notes steps that all branches of the transaction have run, or are about to.
+func (s *Schema) Record(steps ...*transaction.Step) {
+	if !s.tx.Replays() { // what the first shard has committed before may only be prepared on another one
+		steps = slices.Insert(steps, 0,
+			transaction.Run("SELECT "+transaction.AwaitPartsCondition(transaction.GroupOf(s.client.ShardName(topology.FirstShard)))))
+	}
+	for _, step := range steps {
+		s.tx.Note(transaction.Logged{Step: step, Settings: s.params.Settings})
+	}
+	if s.round.Open {
+		s.round.Bar()
+	}
+}
+
+// StepOf returns a fragment as a step.
+func StepOf(f execute.Fragment) *transaction.Step {
+	if f.Prepared == nil {
+		return transaction.Run(f.SQL)
+	}
+	return &transaction.Step{SQL: []byte(f.Prepared.SQL), Types: wire.Portable(lane.TypesFor(f.Prepared, lane.ParseHidden)), Bind: slices.Clone(f.Bind)}
+}
+
 // requiredShards returns the first shard, the shards of the session's branches, and the shards of moves: a move needs the same schema on both of its shards.
 func (s *Schema) requiredShards() []topology.ShardID {
 	shards := []topology.ShardID{topology.FirstShard}
@@ -87,28 +131,6 @@ func (s *Schema) beginSteps(ctx context.Context, present []topology.ShardID, tak
 	return err
 }
 
-// Record notes steps that all branches of the transaction have run, or are about to.
-func (s *Schema) Record(steps ...*transaction.Step) {
-	if !s.tx.Replays() { // what the first shard has committed before may only be prepared on another one
-		steps = slices.Insert(steps, 0,
-			transaction.Run("SELECT "+transaction.AwaitPartsCondition(transaction.GroupOf(s.client.ShardName(topology.FirstShard)))))
-	}
-	for _, step := range steps {
-		s.tx.Note(transaction.Logged{Step: step, Settings: s.params.Settings})
-	}
-	if s.round.Open {
-		s.round.Bar()
-	}
-}
-
-// StepOf returns a fragment as a step.
-func StepOf(f execute.Fragment) *transaction.Step {
-	if f.Prepared == nil {
-		return transaction.Run(f.SQL)
-	}
-	return &transaction.Step{SQL: []byte(f.Prepared.SQL), Types: wire.Portable(lane.TypesFor(f.Prepared, lane.ParseHidden)), Bind: slices.Clone(f.Bind)}
-}
-
 // replayOn begins the transaction on a branch, with all its steps. After an error the shard is skipped again.
 func (s *Schema) replayOn(b *Branch) error {
 	shard := s.client.ShardName(b.Shard)
@@ -135,26 +157,4 @@ func (s *Schema) replayOn(b *Branch) error {
 		}
 	}
 	return nil
-}
-
-// BeginChange is the first step of a schema change on the present shards. skipped is the number of the others.
-func (s *Schema) BeginChange(ctx context.Context, t *router.Template, present []topology.ShardID, skipped int) error {
-	s.tx.defines = s.tx.defines || !t.Traits.Block && len(present)+skipped > 1
-	if err := s.lockPolitely(ctx, t, present); err != nil || skipped == 0 {
-		return err
-	}
-	if err := s.beginSteps(ctx, present, s.stmt.Attempt.OwnsBlock && !s.params.Modes().ReadOnly); err != nil {
-		return err
-	}
-	s.Record(&transaction.Step{Defines: t.Shape})
-	return nil
-}
-
-// Skippable returns the shards that a change leaves out if they can run it later.
-func (s *Schema) Skippable(ctx context.Context) ([]topology.ShardID, error) {
-	others := s.shardsBeside(s.requiredShards())
-	if s.tx.Replays() {
-		return others, nil
-	}
-	return s.awayAmong(ctx, others)
 }

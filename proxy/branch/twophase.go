@@ -106,6 +106,9 @@ func (tx *Transaction) commitTwoPhase(ctx context.Context, writers []*Branch) er
 	return nil
 }
 
+// FireDeferred is the SQL that fires deferred triggers before the end of the transaction.
+const FireDeferred = "SET CONSTRAINTS ALL IMMEDIATE"
+
 // checkDeferred runs the deferred constraints and triggers before any part is prepared. A check may wait for the lock of a client, and this client for a
 // prepared part. Nobody would find this deadlock, as a prepared part belongs to no session.
 func (tx *Transaction) checkDeferred(writers []*Branch) error {
@@ -202,6 +205,3 @@ func (tx *Transaction) closeUndecided(groups ...[]*Branch) {
 		}
 	}
 }
-
-// FireDeferred is the SQL that fires deferred triggers before the end of the transaction.
-const FireDeferred = "SET CONSTRAINTS ALL IMMEDIATE"

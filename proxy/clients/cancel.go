@@ -4,11 +4,48 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/topology/gossip"
 )
+
+// NoteBackend notes that the session holds a backend, so that a cancel reaches it.
+func (c *Client) NoteBackend(be *backend.Conn) {
+	c.mu.Lock()
+	c.conns = append(c.conns, be)
+	c.mu.Unlock()
+}
+
+// ForgetBackend undoes NoteBackend.
+func (c *Client) ForgetBackend(be *backend.Conn) {
+	i := slices.Index(c.conns, be)
+	c.mu.Lock()
+	c.conns = slices.Delete(c.conns, i, i+1)
+	c.mu.Unlock()
+}
+
+// HoldsBackends reports whether the session has any backend.
+func (c *Client) HoldsBackends() bool { return len(c.conns) > 0 }
+
+// CancelCount returns how many cancels have arrived. A backend ignores one that arrives between two steps of a statement.
+func (c *Client) CancelCount() uint32 { return c.cancels.Load() }
+
+// IsKilled reports whether an operator has ended the session, or its client has gone.
+func (c *Client) IsKilled() bool { return c.killed.Load() != nil }
+
+// IsVictim reports whether the round was cancelled to end a deadlock.
+func (c *Client) IsVictim() bool { return c.canceledFor(&c.victim) }
+
+// IsOverdue reports whether the round was cancelled for its time limit.
+func (c *Client) IsOverdue() bool { return c.canceledFor(&c.overdue) }
+
+// BeginDDL has other sessions give way in a deadlock, until end.
+func (c *Client) BeginDDL() (end func()) {
+	before := c.defines.Swap(true)
+	return func() { c.defines.Store(before) }
+}
 
 // cancel cancels what the session's backends run, and what the session waits for. It is called from other goroutines.
 func (c *Client) cancel(ctx context.Context) {
@@ -75,38 +112,9 @@ func (c *Client) tie() gossip.Tie {
 	return t
 }
 
-// NoteBackend notes that the session holds a backend, so that a cancel reaches it.
-func (c *Client) NoteBackend(be *backend.Conn) {
-	c.mu.Lock()
-	c.conns = append(c.conns, be)
-	c.mu.Unlock()
-}
-
-// ForgetBackend undoes NoteBackend.
-func (c *Client) ForgetBackend(be *backend.Conn) {
-	i := slices.Index(c.conns, be)
-	c.mu.Lock()
-	c.conns = slices.Delete(c.conns, i, i+1)
-	c.mu.Unlock()
-}
-
-// HoldsBackends reports whether the session has any backend.
-func (c *Client) HoldsBackends() bool { return len(c.conns) > 0 }
-
-// CancelCount returns how many cancels have arrived. A backend ignores one that arrives between two steps of a statement.
-func (c *Client) CancelCount() uint32 { return c.cancels.Load() }
-
-// IsKilled reports whether an operator has ended the session, or its client has gone.
-func (c *Client) IsKilled() bool { return c.killed.Load() != nil }
-
-// IsVictim reports whether the round was cancelled to end a deadlock.
-func (c *Client) IsVictim() bool { return c.canceledFor(&c.victim) }
-
-// IsOverdue reports whether the round was cancelled for its time limit.
-func (c *Client) IsOverdue() bool { return c.canceledFor(&c.overdue) }
-
-// BeginDDL has other sessions give way in a deadlock, until end.
-func (c *Client) BeginDDL() (end func()) {
-	before := c.defines.Swap(true)
-	return func() { c.defines.Store(before) }
+// canceledFor reports whether the session was cancelled for reason, which is victim or overdue.
+// A late cancel may have hit the next round instead, which counts too.
+func (c *Client) canceledFor(reason *atomic.Uint64) bool {
+	v := reason.Load()
+	return v != 0 && c.round.Load()+1-v <= 1
 }

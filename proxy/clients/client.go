@@ -37,6 +37,18 @@ type Client struct {
 	session  Session
 }
 
+// identity is what a session gets at its login.
+type identity struct {
+	ID          uint64
+	User        *cluster.User
+	Key         wire.CancelKey
+	started     time.Time
+	application string // application_name of the startup message
+	Pooling     cluster.PoolMode
+	tls         bool
+	OffersTLS   bool
+}
+
 // New returns a client that no Registry knows yet.
 func New(shared *cluster.Cluster, conn net.Conn, user *cluster.User) *Client {
 	c := &Client{identity: identity{User: user, Pooling: user.Pooling}, In: wire.NewStream(conn)}
@@ -46,6 +58,15 @@ func New(shared *cluster.Cluster, conn net.Conn, user *cluster.User) *Client {
 
 // Round returns how many rounds have ended. A round is what the client sends until it gets ReadyForQuery.
 func (c *Client) Round() uint64 { return c.round.Load() }
+
+// BeginRound notes that the client has sent the first message of a round.
+func (c *Client) BeginRound() {
+	if c.Asked.IsZero() { // else the round runs again, or a Query ends a pipeline
+		c.visits, c.trace = c.visits[:0], trace{}
+	}
+	c.Asked = time.Now()
+	c.requested.Store(c.Asked.UnixNano())
+}
 
 // EndRound counts the round, and returns how long it took. timed is false if it had no BeginRound.
 func (c *Client) EndRound(now time.Time) (took time.Duration, timed bool) {
@@ -61,13 +82,23 @@ func (c *Client) EndRound(now time.Time) (took time.Duration, timed bool) {
 	return took, true
 }
 
-// BeginRound notes that the client has sent the first message of a round.
-func (c *Client) BeginRound() {
-	if c.Asked.IsZero() { // else the round runs again, or a Query ends a pipeline
-		c.visits, c.trace = c.visits[:0], trace{}
+// EndsRound reports whether no further statement of the client's pipeline follows: then the round is short, and can run again.
+func (c *Client) EndsRound() bool {
+	for rest := c.In.Unread(); len(rest) >= 5; {
+		switch rest[0] {
+		case 'S':
+			return true
+		case 'D', 'E':
+		default:
+			return false
+		}
+		size := 1 + int(binary.BigEndian.Uint32(rest[1:]))
+		if size > len(rest) {
+			return false
+		}
+		rest = rest[size:]
 	}
-	c.Asked = time.Now()
-	c.requested.Store(c.Asked.UnixNano())
+	return false
 }
 
 // ShardName returns the name of a shard in the session's map.
@@ -134,18 +165,6 @@ func (c *Client) SendNotice(severity, code, message string) {
 // RouteTo gives the session's route to a shard.
 func (c *Client) RouteTo(shard topology.ShardID) *cluster.Route { return c.Routes.ToShard(shard) }
 
-// identity is what a session gets at its login.
-type identity struct {
-	ID          uint64
-	User        *cluster.User
-	Key         wire.CancelKey
-	started     time.Time
-	application string // application_name of the startup message
-	Pooling     cluster.PoolMode
-	tls         bool
-	OffersTLS   bool
-}
-
 // StampEpoch returns the epoch that is set on the session's backends. A statement that did not wait for the end of a hold keeps the epoch of the
 // map with the hold, even if the next map arrives meanwhile.
 func (c *Client) StampEpoch() topology.Epoch {
@@ -153,23 +172,4 @@ func (c *Client) StampEpoch() topology.Epoch {
 		return c.Routes.Snap.Epoch
 	}
 	return c.Cluster.InForce.StampOf(c.Routes.Snap)
-}
-
-// EndsRound reports whether no further statement of the client's pipeline follows: then the round is short, and can run again.
-func (c *Client) EndsRound() bool {
-	for rest := c.In.Unread(); len(rest) >= 5; {
-		switch rest[0] {
-		case 'S':
-			return true
-		case 'D', 'E':
-		default:
-			return false
-		}
-		size := 1 + int(binary.BigEndian.Uint32(rest[1:]))
-		if size > len(rest) {
-			return false
-		}
-		rest = rest[size:]
-	}
-	return false
 }

@@ -9,6 +9,9 @@ import (
 	"shardproxy/wire"
 )
 
+// farewellTime is how long a client has to take the error that ends its session.
+const farewellTime = time.Second
+
 // Cancel cancels what the session of a key runs. found says that a session has the process id, and ok that it also has the secret: two proxies may share a tag.
 func (s *Registry) Cancel(ctx context.Context, key wire.CancelKey) (found, ok bool) {
 	c := s.find(key.PID)
@@ -123,4 +126,19 @@ func (s *Registry) Wait() { s.running.Wait() }
 // ErrShuttingDown is the error that ends a session which the proxy or an operator cuts off.
 func ErrShuttingDown() *wire.Error {
 	return wire.Fatalf(wire.CodeAdminShutdown, "terminating connection due to administrator command")
+}
+
+// killing is the end of a session by an operator.
+type killing struct {
+	gone chan struct{} // closed when the session is registered no longer
+}
+
+// over reports whether the session has ended.
+func (k *killing) over() bool {
+	select {
+	case <-k.gone:
+		return true
+	default:
+		return false
+	}
 }

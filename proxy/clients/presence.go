@@ -1,7 +1,6 @@
 package clients
 
 import (
-	"context"
 	"errors"
 	"os"
 	"sync"
@@ -9,8 +8,6 @@ import (
 	"time"
 
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/cluster"
-	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -93,62 +90,8 @@ func (c *Client) steadyFor(now time.Time) time.Duration {
 	return now.Sub(c.seen.since)
 }
 
-// BeginWait gives a channel that a cancel closes. It is valid until EndWait.
-func (c *Client) BeginWait() <-chan struct{} {
-	defer c.Waiter.Task.AnnounceBlocking() // AnnounceBlocking may yield the processor, and a cancel meanwhile must find the channel
-	return c.BeginParking()
-}
-
-// BeginParking is BeginWait for a session that parks its task, so that the loop needs no other runner.
-func (c *Client) BeginParking() <-chan struct{} {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.wake = make(chan struct{})
-	return c.wake
-}
-
-// EndWait ends what BeginWait has begun.
-func (c *Client) EndWait() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.wake = nil
-}
-
-// cancelWait closes the channel of BeginWait, if the session waits. The caller holds mu.
-func (c *Client) cancelWait() {
-	if c.wake != nil {
-		close(c.wake)
-		c.Waiter.Task.Wake()
-		c.wake = nil
-	}
-}
-
-// UntilCanceled gives a context that a cancel ends, with backend.ErrCanceled as the cause. The caller must call end.
-func (c *Client) UntilCanceled(ctx context.Context) (canceled context.Context, end func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	wake := c.BeginWait()
-	go func() {
-		select {
-		case <-wake:
-			cancel(backend.ErrCanceled)
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, func() {
-		cancel(nil)
-		c.EndWait()
-	}
-}
-
 // HungUp reports whether the client has closed its connection. Any goroutine may call it.
 func (c *Client) HungUp() bool { return wire.HungUp(c.In.Conn()) }
-
-// canceledFor reports whether the session was cancelled for reason, which is victim or overdue.
-// A late cancel may have hit the next round instead, which counts too.
-func (c *Client) canceledFor(reason *atomic.Uint64) bool {
-	v := reason.Load()
-	return v != 0 && c.round.Load()+1-v <= 1
-}
 
 // activity is what a session does at the moment.
 type activity uint64
@@ -193,88 +136,3 @@ func (c *Client) become(next activity) {
 		}
 	}
 }
-
-// awaitEvery is how often Await checks its time limit, and so by how much it may exceed that limit.
-const awaitEvery = 100 * time.Millisecond
-
-// Await waits until come is closed, for at most the time in most. The time of a pause or a failover does not count,
-// because the session that has the turn may be waiting for its end.
-func (c *Client) Await(ctx context.Context, come <-chan struct{}, most time.Duration) error {
-	canceled := c.BeginWait()
-	defer c.EndWait()
-	begun := time.Now()
-	end := begun.Add(most)
-	look := time.NewTicker(max(min(most, awaitEvery), time.Millisecond))
-	defer look.Stop()
-	for {
-		select {
-		case <-come:
-			return nil
-		case now := <-look.C:
-			if pools := c.Cluster.Pools; pools.AnyPaused() || pools.AnyAway() && now.Sub(begun) < c.Cluster.Live().Pools.Failover {
-				end = now.Add(most)
-			} else if !now.Before(end) {
-				return cluster.ErrNoTurn
-			}
-		case <-canceled:
-			return backend.ErrCanceled
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// killing is the end of a session by an operator.
-type killing struct {
-	gone chan struct{} // closed when the session is registered no longer
-}
-
-// over reports whether the session has ended.
-func (k *killing) over() bool {
-	select {
-	case <-k.gone:
-		return true
-	default:
-		return false
-	}
-}
-
-// farewellTime is how long a client has to take the error that ends its session.
-const farewellTime = time.Second
-
-// AwaitMap waits until the proxy's map satisfies will, at most for the time most. If epoch is not 0, it asks the source of maps for
-// that epoch again and again. held counts the wait in Stats.Held. It returns an error only if the client cancels.
-func (c *Client) AwaitMap(ctx context.Context, most time.Duration, will func(*topology.Snapshot) bool, epoch topology.Epoch, held bool) error {
-	canceled := c.BeginWait()
-	defer c.EndWait()
-	if held {
-		c.Cluster.Stats.Held.Add(1)
-	}
-	ctx, cancel := context.WithTimeout(ctx, most)
-	defer cancel()
-	remind := time.NewTicker(askForMapEvery)
-	defer remind.Stop()
-	for {
-		published := c.Cluster.InForce.Published()
-		if will(c.Cluster.Snapshot()) {
-			return nil
-		}
-		select {
-		case <-published:
-		case <-remind.C:
-			if epoch != 0 {
-				c.Cluster.InForce.Heard(epoch)
-			}
-		case <-canceled:
-			return backend.ErrCanceled
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-// These limit AwaitMap.
-const (
-	MapPatience    = 5 * time.Second        // longest wait for the map that a shard is fenced for
-	askForMapEvery = 200 * time.Millisecond // how often the source of maps is asked again meanwhile
-)

@@ -269,8 +269,8 @@ func errClosing() *wire.Error {
 	return wire.Fatalf(wire.CodeCannotConnectNow, "the database system is shutting down")
 }
 
-// worksOn reports whether the session is running something on a shard that is in a cutover, or on any shard if anyOne
-// is set. It is called from other goroutines.
+// worksOn reports whether the session is running something on a shard that is in a cutover, or on any shard if anyOne is set.
+// It is called from other goroutines.
 func (c *Client) worksOn(snap *topology.Snapshot, anyOne bool) bool {
 	if c.state() != active {
 		return false

@@ -249,6 +249,28 @@ func (f *copyFinder) counterpartsSQL() (sql string) {
 	return sql
 }
 
+func (f *copyFinder) table() string { return "ONLY " + f.x.Table.SQL() }
+
+// within calls run in a transaction with the names of pg_catalog.
+func (f *copyFinder) within(ctx context.Context, c *backend.Conn, settings string, run func() error) error {
+	begin := "BEGIN; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL row_security = off; SET LOCAL lock_timeout = '" + copyLockTime + "'; "
+	if f.style != "" {
+		begin += "SET LOCAL datestyle = " + topology.Literal(f.style) + "; "
+	}
+	_, err := c.Rows(ctx, begin+settings)
+	if err == nil {
+		err = run()
+	}
+	end := "COMMIT"
+	if err != nil {
+		end = "ROLLBACK"
+	}
+	if _, failed := c.Rows(ctx, end); err == nil {
+		err = failed
+	}
+	return err
+}
+
 // errCopiedCounterparts is for a parent that arrives on a shard which hasCopiedCounterparts.
 var errCopiedCounterparts = wire.Errorf(wire.CodeSerializationFailure, "could not serialize access: the row's new shard still has an outdated copy of it").
 	WithHint("Key ranges are moving. Run the transaction again.")
@@ -285,26 +307,4 @@ func (s *Settler) hasCopiedCounterparts(ctx context.Context, shard topology.Shar
 		})
 	})
 	return len(rows) > 0, err
-}
-
-func (f *copyFinder) table() string { return "ONLY " + f.x.Table.SQL() }
-
-// within calls run in a transaction with the names of pg_catalog.
-func (f *copyFinder) within(ctx context.Context, c *backend.Conn, settings string, run func() error) error {
-	begin := "BEGIN; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL row_security = off; SET LOCAL lock_timeout = '" + copyLockTime + "'; "
-	if f.style != "" {
-		begin += "SET LOCAL datestyle = " + topology.Literal(f.style) + "; "
-	}
-	_, err := c.Rows(ctx, begin+settings)
-	if err == nil {
-		err = run()
-	}
-	end := "COMMIT"
-	if err != nil {
-		end = "ROLLBACK"
-	}
-	if _, failed := c.Rows(ctx, end); err == nil {
-		err = failed
-	}
-	return err
 }

@@ -20,6 +20,18 @@ func (s *Settler) BeforeCommit(ctx context.Context) error {
 	return s.fireDeferred(ctx)
 }
 
+// SetConstraints runs SET CONSTRAINTS, which may check foreign keys and fire triggers.
+func (s *Settler) SetConstraints(ctx context.Context, t *router.Template, sql string) error {
+	if err := s.FindLateParents(ctx, false); err != nil {
+		return err
+	}
+	given := s.out.Position()
+	if err := s.firing(ctx, func() error { return s.settings.Set(ctx, t, sql) }); err != nil {
+		return err
+	}
+	return s.stmt.Withhold(given, s.OwnError(s.followConstraints(ctx, &t.Utility.Constraints)))
+}
+
 // fireDeferred fires the triggers that wait for the end of the transaction.
 func (s *Settler) fireDeferred(ctx context.Context) error {
 	if !s.mayHaveDeferred() {
@@ -60,16 +72,4 @@ func (s *Settler) followConstraints(ctx context.Context, set *router.Constraints
 	}
 	s.tx.Note(transaction.Logged{SQL: sql, Settings: s.params.Settings})
 	return nil
-}
-
-// SetConstraints runs SET CONSTRAINTS, which may check foreign keys and fire triggers.
-func (s *Settler) SetConstraints(ctx context.Context, t *router.Template, sql string) error {
-	if err := s.FindLateParents(ctx, false); err != nil {
-		return err
-	}
-	given := s.out.Position()
-	if err := s.firing(ctx, func() error { return s.settings.Set(ctx, t, sql) }); err != nil {
-		return err
-	}
-	return s.stmt.Withhold(given, s.OwnError(s.followConstraints(ctx, &t.Utility.Constraints)))
 }

@@ -49,6 +49,31 @@ type keyEvents struct {
 	late          bool // a row may get the same key until the end of the transaction
 }
 
+// FindLateParents looks again for keys that no row had when they were wanted. A foreign key that is checked at the end of the transaction, or by
+// SET CONSTRAINTS, may find them then. With ends, the transaction is about to commit.
+func (s *Settler) FindLateParents(ctx context.Context, ends bool) error {
+	if len(s.open.wanted) == 0 || s.tx.Failed {
+		return nil
+	}
+	wanted, events := s.open.wanted, make(map[string]*keyEvents)
+	for _, w := range wanted {
+		if table, _ := s.branches.Schema.Current().KeyTables(w.keys); table != nil { // else the transaction has dropped it
+			events[w.keys] = cmp.Or(events[w.keys], new(keyEvents))
+			events[w.keys].wanted = append(events[w.keys].wanted, w)
+		}
+	}
+	s.open.wanted = nil
+	err := s.settleKeys(ctx, events)
+	for i := 0; i < len(s.open.wanted) && err == nil && ends; i++ {
+		_, err = s.orphanError(&s.open.wanted[i])
+	}
+	s.open.wanted = wanted // a rollback to a savepoint may take away what was found
+	if err != nil {
+		return s.fanout.EndOwn(ctx, err)
+	}
+	return nil
+}
+
 // sortKeyEvents takes what is about keys out of the reports, by the names of their tables. A key may be reported for each counterpart, and by several shards.
 func (s *Settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[string]*keyEvents, rest []globalindex.EntryChange) {
 	events = make(map[string]*keyEvents)
@@ -198,42 +223,6 @@ func (s *Settler) keyShards(ctx context.Context) ([]topology.ShardID, error) {
 			return nil, refused
 		}
 	}
-}
-
-// FindLateParents looks again for keys that no row had when they were wanted. A foreign key that is checked at the end of the transaction, or by
-// SET CONSTRAINTS, may find them then. With ends, the transaction is about to commit.
-func (s *Settler) FindLateParents(ctx context.Context, ends bool) error {
-	if len(s.open.wanted) == 0 || s.tx.Failed {
-		return nil
-	}
-	wanted, events := s.open.wanted, make(map[string]*keyEvents)
-	for _, w := range wanted {
-		if table, _ := s.branches.Schema.Current().KeyTables(w.keys); table != nil { // else the transaction has dropped it
-			events[w.keys] = cmp.Or(events[w.keys], new(keyEvents))
-			events[w.keys].wanted = append(events[w.keys].wanted, w)
-		}
-	}
-	s.open.wanted = nil
-	err := s.settleKeys(ctx, events)
-	for i := 0; i < len(s.open.wanted) && err == nil && ends; i++ {
-		_, err = s.orphanError(&s.open.wanted[i])
-	}
-	s.open.wanted = wanted // a rollback to a savepoint may take away what was found
-	if err != nil {
-		return s.fanout.EndOwn(ctx, err)
-	}
-	return nil
-}
-
-// FinishImplicit ends the transaction if the client has not opened it.
-func (s *Settler) FinishImplicit(ctx context.Context) error {
-	if s.tx.Open && s.tx.Implicit {
-		if err := s.BeforeCommit(ctx); err != nil {
-			_ = s.tx.Rollback()
-			return err
-		}
-	}
-	return s.tx.EndImplicit(ctx)
 }
 
 // addKeys finds the parents with some keys, and gives the shards of their children these keys.

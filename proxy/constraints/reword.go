@@ -10,6 +10,14 @@ import (
 	"shardproxy/wire"
 )
 
+// RewordError changes a shard's error about entries, keys or rights into the error that the client gets, and reports whether it has done so.
+// The caller of a hidden statement rewords some errors itself. restores says that the text has an execute.Fragment.Restore.
+func (s *Settler) RewordError(e *wire.Error, hidden, restores bool) bool {
+	reworded := s.rewordCascade(e) || !hidden && s.rewordEntry(e) || s.rewordDependents(e) || s.RewordDenied(e) ||
+		rewordLostReport(e) || s.rewordAwaited(e) || !hidden && !restores && s.rewordKeys(e)
+	return !hidden && s.rewordUncaught(e) || reworded
+}
+
 // rewordCascade explains why a fence refuses a write of a reference table. It is false for all other errors.
 func (s *Settler) rewordCascade(e *wire.Error) bool {
 	if !s.changes.onEachCopy || e.Schema != fence.Schema || e.Constraint != fence.ConstraintOwner {
@@ -41,12 +49,4 @@ func (s *Settler) missedByHandler(err error) error {
 	}
 	return wire.Errorf(wire.CodeFeatureNotSupported, "an EXCEPTION handler cannot catch this error from another shard: %s", e.Message).
 		WithHint("Call the function in a statement of its own, without SECURITY DEFINER.")
-}
-
-// RewordError changes a shard's error about entries, keys or rights into the error that the client gets, and reports whether it has done so.
-// The caller of a hidden statement rewords some errors itself. restores says that the text has an execute.Fragment.Restore.
-func (s *Settler) RewordError(e *wire.Error, hidden, restores bool) bool {
-	reworded := s.rewordCascade(e) || !hidden && s.rewordEntry(e) || s.rewordDependents(e) || s.RewordDenied(e) ||
-		rewordLostReport(e) || s.rewordAwaited(e) || !hidden && !restores && s.rewordKeys(e)
-	return !hidden && s.rewordUncaught(e) || reworded
 }

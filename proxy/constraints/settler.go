@@ -114,6 +114,17 @@ func (s *Settler) EndStatementBlock(ctx context.Context, tag string, err error) 
 	return tag, s.tx.Commit(ctx)
 }
 
+// FinishImplicit ends the transaction if the client has not opened it.
+func (s *Settler) FinishImplicit(ctx context.Context) error {
+	if s.tx.Open && s.tx.Implicit {
+		if err := s.BeforeCommit(ctx); err != nil {
+			_ = s.tx.Rollback()
+			return err
+		}
+	}
+	return s.tx.EndImplicit(ctx)
+}
+
 // undoably runs f, which is a whole statement. If that is an INSERT … ON CONFLICT which has to run again, or if a copy of a row was in its way, all shards
 // return to where they were.
 func (s *Settler) undoably(f func() (string, error)) (string, error) {

@@ -32,6 +32,21 @@ func (s *Settler) MayTrust(t *router.Template) bool {
 		!s.stmt.Attempt.Reserves && len(s.changes.conflicts) == 0 && s.stmt.Attempt.Savepoints == 0 && s.triggers.depth == 0 && !s.meetsCopies()
 }
 
+// RunRecalled runs a statement on a remembered shard. If its shard was the wrong one, the statement is planned again.
+func (s *Settler) RunRecalled(ctx context.Context, t *router.Template, p execute.Fragment) error {
+	s.stmt.BeginAnswer()
+	if err := s.branches.Claim(ctx, p.Shard); err != nil {
+		return err
+	}
+	if s.MayTrust(t) { // much may have happened since Bind
+		if done, err := s.trusting(ctx, t, p); done {
+			return err
+		}
+	}
+	s.open.trusted = trustedMax
+	return s.stmt.Undone()
+}
+
 const keysSavepoint = "shardproxy_keys"
 
 // trusting runs a statement behind the savepoint. If it is not done then, it has had no effect.
@@ -72,19 +87,4 @@ func (s *Settler) trusting(ctx context.Context, t *router.Template, p execute.Fr
 	b.ForgetEpoch()
 	err = b.QueryNow("ROLLBACK TO SAVEPOINT " + keysSavepoint + "; RELEASE SAVEPOINT " + keysSavepoint)
 	return err != nil, err
-}
-
-// RunRecalled runs a statement on a remembered shard. If its shard was the wrong one, the statement is planned again.
-func (s *Settler) RunRecalled(ctx context.Context, t *router.Template, p execute.Fragment) error {
-	s.stmt.BeginAnswer()
-	if err := s.branches.Claim(ctx, p.Shard); err != nil {
-		return err
-	}
-	if s.MayTrust(t) { // much may have happened since Bind
-		if done, err := s.trusting(ctx, t, p); done {
-			return err
-		}
-	}
-	s.open.trusted = trustedMax
-	return s.stmt.Undone()
 }

@@ -262,7 +262,6 @@ func (s *Settler) changeEntries(b *branch.Branch, changes entryChanges, others t
 		removes = removes || c.gone.Rows > 0
 		list = append(list, globalindex.Change{Entries: name, Gone: c.gone.Arrays(1)[0], Came: c.came.Arrays(1)[0]})
 	}
-
 	return b.Call(caller.Change(list, s.tx.BeforeEntries(b, others, removes)...))
 }
 

@@ -26,8 +26,37 @@ import (
 	"shardproxy/wire"
 )
 
-// copyBatch is how many bytes of COPY data for one shard are collected before they are sent.
-const copyBatch = 12 << 10
+// Copier runs COPY.
+type Copier struct {
+	cluster     *cluster.Cluster
+	out         *output.Output
+	client      *clients.Client
+	stmt        *attempt.Statement
+	params      *parameters.Parameters
+	quota       *quota.Quota
+	reads       *replicas.Reads
+	branches    *branch.Set
+	tx          *branch.Transaction
+	fanout      *fanout.Sender
+	numbers     *sequence.Numbers
+	locate      *locate.Locator
+	constraints *constraints.Settler
+	dispatch    *dispatch.Dispatcher
+
+	drawValues func(context.Context, *router.Drawing) ([]string, error) // see dispatch.Session
+}
+
+// New returns the Copier of a session.
+func New(
+	client *clients.Client, stmt *attempt.Statement, params *parameters.Parameters, limits *quota.Quota, reads *replicas.Reads, branches *branch.Set,
+	sender *fanout.Sender, numbers *sequence.Numbers, locator *locate.Locator, settler *constraints.Settler, dispatcher *dispatch.Dispatcher,
+	drawValues func(context.Context, *router.Drawing) ([]string, error),
+) *Copier {
+	return &Copier{
+		cluster: client.Cluster, out: &client.Out, client: client, stmt: stmt, params: params, quota: limits, reads: reads, branches: branches,
+		tx: branches.Tx, fanout: sender, numbers: numbers, locate: locator, constraints: settler, dispatch: dispatcher, drawValues: drawValues,
+	}
+}
 
 // Run runs COPY of a table. Data of a sharded table comes from, or goes to, all its shards.
 func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error {
@@ -107,11 +136,6 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 	return nil
 }
 
-// copyEncoding is the encoding of the data of a COPY.
-func (s *Copier) copyEncoding(c *router.CopyStmt) string {
-	return cmp.Or(c.Encoding, s.params.ClientEncoding())
-}
-
 // ProbeCopy has a shard report what is wrong with a COPY that the router does not understand: a table, column or option
 // that does not exist. No data is copied.
 func (s *Copier) ProbeCopy(ctx context.Context, sql string) error {
@@ -145,38 +169,11 @@ func (s *Copier) ProbeCopy(ctx context.Context, sql string) error {
 		WithHint("Write it without, or name its shard: /* shardproxy: key=… */ in front of it.")
 }
 
-// Copier runs COPY.
-type Copier struct {
-	cluster     *cluster.Cluster
-	out         *output.Output
-	client      *clients.Client
-	stmt        *attempt.Statement
-	params      *parameters.Parameters
-	quota       *quota.Quota
-	reads       *replicas.Reads
-	branches    *branch.Set
-	tx          *branch.Transaction
-	fanout      *fanout.Sender
-	numbers     *sequence.Numbers
-	locate      *locate.Locator
-	constraints *constraints.Settler
-	dispatch    *dispatch.Dispatcher
-
-	drawValues func(context.Context, *router.Drawing) ([]string, error) // see dispatch.Session
-}
-
-// New returns the Copier of a session.
-func New(
-	client *clients.Client, stmt *attempt.Statement, params *parameters.Parameters, limits *quota.Quota, reads *replicas.Reads, branches *branch.Set,
-	sender *fanout.Sender, numbers *sequence.Numbers, locator *locate.Locator, settler *constraints.Settler, dispatcher *dispatch.Dispatcher,
-	drawValues func(context.Context, *router.Drawing) ([]string, error),
-) *Copier {
-	return &Copier{
-		cluster: client.Cluster, out: &client.Out, client: client, stmt: stmt, params: params, quota: limits, reads: reads, branches: branches,
-		tx: branches.Tx, fanout: sender, numbers: numbers, locate: locator, constraints: settler, dispatch: dispatcher, drawValues: drawValues,
-	}
-}
-
 var errLockedRights = wire.Errorf(wire.CodeFeatureNotSupported,
 	"COPY takes numbers from a sequence that its transaction has locked, and the role may not set that sequence").
 	WithHint("Commit before the COPY, or grant UPDATE on the sequence.")
+
+// copyEncoding is the encoding of the data of a COPY.
+func (s *Copier) copyEncoding(c *router.CopyStmt) string {
+	return cmp.Or(c.Encoding, s.params.ClientEncoding())
+}

@@ -146,7 +146,6 @@ func (in *copyIn) Begin(ctx context.Context, shard topology.ShardID, inOrder boo
 	if err != nil {
 		return nil, err
 	}
-
 	m, err := b.BeginCopy(in.sql)
 	if err != nil {
 		return nil, err
@@ -268,6 +267,9 @@ func (in *copyIn) restoreLine(b *branch.Branch, err error) error {
 	}
 	return err
 }
+
+// copyBatch is how many bytes of COPY data for one shard are collected before they are sent.
+const copyBatch = 12 << 10
 
 // copyBranch implements copyin.Shard.
 type copyBranch struct {

@@ -14,6 +14,41 @@ import (
 	"shardproxy/wire"
 )
 
+// CopyQuery gives the client the rows of a query as COPY data. whole and sql are those of the COPY around it.
+func (s *Copier) CopyQuery(ctx context.Context, whole *router.Template, sql string, query dispatch.Routed) error {
+	t, text, shards := query.Template, query.SQL, query.Shards
+	c := whole.Utility.Copy
+	tail := sql[c.Query.End:]
+	switch {
+	case s.locate.FitsOneShard(t, shards):
+		return s.dispatch.RunPlanOn(ctx, shards[0], whole, sql)
+	case t.Traits.Write, t.Root(len(shards), &s.stmt.Entries) != router.Run{}:
+		if !copydata.SafeEncoding(s.params.ClientEncoding()) {
+			return wire.Errorf(wire.CodeFeatureNotSupported,
+				"COPY of a query over several shards is not supported in encoding %s", s.params.ClientEncoding()).
+				WithHint("SET client_encoding = 'UTF8'.")
+		}
+		return s.dispatch.Run(ctx, query, &execute.Sink{Copy: &execute.Copy{Stmt: c, Tail: tail}})
+	case !t.Routing.Combine:
+		return t.Refusal.Reason
+	}
+	if err := s.branches.Map.CheckEpochs(shards); err != nil {
+		return err
+	}
+	if err := s.quota.BeginScatter(ctx, t, shards); err != nil {
+		return err
+	}
+	parts, err := s.dispatch.Fragments(t, shards, text, nil)
+	if err != nil {
+		return err
+	}
+	blanks := len(text) - (c.Query.End - c.Query.Start) // InPlace has put them in front of the query, one for each character there
+	for i := range parts {
+		parts[i].SQL = sql[:c.Query.Start] + parts[i].SQL[blanks:] + tail
+	}
+	return s.copyOut(ctx, c, parts)
+}
+
 // copyOut runs COPY TO STDOUT on several shards, one after another. The client gets their data as that of one COPY.
 func (s *Copier) copyOut(ctx context.Context, c *router.CopyStmt, parts []execute.Fragment) error {
 	if !s.tx.Open && len(parts) > 1 && !s.tx.HasUnsynced() && s.reads.TakesCuts() {
@@ -61,39 +96,4 @@ func (s *Copier) copyOutAsCut(ctx context.Context, c *router.CopyStmt, parts []e
 		return err
 	}
 	return s.tx.Commit(ctx)
-}
-
-// CopyQuery gives the client the rows of a query as COPY data. whole and sql are those of the COPY around it.
-func (s *Copier) CopyQuery(ctx context.Context, whole *router.Template, sql string, query dispatch.Routed) error {
-	t, text, shards := query.Template, query.SQL, query.Shards
-	c := whole.Utility.Copy
-	tail := sql[c.Query.End:]
-	switch {
-	case s.locate.FitsOneShard(t, shards):
-		return s.dispatch.RunPlanOn(ctx, shards[0], whole, sql)
-	case t.Traits.Write, t.Root(len(shards), &s.stmt.Entries) != router.Run{}:
-		if !copydata.SafeEncoding(s.params.ClientEncoding()) {
-			return wire.Errorf(wire.CodeFeatureNotSupported,
-				"COPY of a query over several shards is not supported in encoding %s", s.params.ClientEncoding()).
-				WithHint("SET client_encoding = 'UTF8'.")
-		}
-		return s.dispatch.Run(ctx, query, &execute.Sink{Copy: &execute.Copy{Stmt: c, Tail: tail}})
-	case !t.Routing.Combine:
-		return t.Refusal.Reason
-	}
-	if err := s.branches.Map.CheckEpochs(shards); err != nil {
-		return err
-	}
-	if err := s.quota.BeginScatter(ctx, t, shards); err != nil {
-		return err
-	}
-	parts, err := s.dispatch.Fragments(t, shards, text, nil)
-	if err != nil {
-		return err
-	}
-	blanks := len(text) - (c.Query.End - c.Query.Start) // InPlace has put them in front of the query, one for each character there
-	for i := range parts {
-		parts[i].SQL = sql[:c.Query.Start] + parts[i].SQL[blanks:] + tail
-	}
-	return s.copyOut(ctx, c, parts)
 }

@@ -110,6 +110,11 @@ func (s *Dispatcher) ExecutorFor(t *router.Template) execute.Shards {
 	return st
 }
 
+// Fragments returns what each shard is sent for DDL or COPY. bound is nil in the simple protocol.
+func (s *Dispatcher) Fragments(t *router.Template, shards []topology.ShardID, sql string, bound *Bound) ([]execute.Fragment, error) {
+	return s.statementOf(t, shards, sql, bound).Statement.Fragments(s.State())
+}
+
 func (s *Dispatcher) statementOf(t *router.Template, shards []topology.ShardID, sql string, bound *Bound) *statement {
 	st := &statement{Dispatcher: s, cancels: s.client.CancelCount(), Statement: &execute.Statement{Template: t, SQL: sql, Shards: slices.Clone(shards)}}
 	if bound != nil {
@@ -158,9 +163,4 @@ func (s *statement) begin(asWritten bool) {
 	s.stmt.BeginAnswer()
 	s.stmt.Tables = t.Tables
 	s.constraints.ExpectOnCopies(len(t.Routing.Reads) > 0 || t.Kind == router.All && asWritten, t.Kind == router.All && t.Traits.Write)
-}
-
-// Fragments returns what each shard is sent for DDL or COPY. bound is nil in the simple protocol.
-func (s *Dispatcher) Fragments(t *router.Template, shards []topology.ShardID, sql string, bound *Bound) ([]execute.Fragment, error) {
-	return s.statementOf(t, shards, sql, bound).Statement.Fragments(s.State())
 }

@@ -10,7 +10,19 @@ import (
 	"shardproxy/wire"
 )
 
+// ExplainColumn is the name of the one column of EXPLAIN.
+const ExplainColumn = "QUERY PLAN"
+
 const oidJSON = 114
+
+// SendPlan sends the client the answer to EXPLAIN.
+func (s *Dispatcher) SendPlan(format router.PlanFormat, lines []string) {
+	column := wire.Field{Name: ExplainColumn, Type: wire.OIDText}
+	if format == router.PlanJSON {
+		column.Type = oidJSON
+	}
+	s.fanout.SendColumn(column, "EXPLAIN", lines...)
+}
 
 // explainShards runs EXPLAIN of a statement that goes to several shards, and puts their plans below one Append node.
 // With ANALYZE the shards run their parts of the statement one after another.
@@ -55,15 +67,6 @@ func (s *statement) explainShards(ctx context.Context) error {
 	return nil
 }
 
-// SendPlan sends the client the answer to EXPLAIN.
-func (s *Dispatcher) SendPlan(format router.PlanFormat, lines []string) {
-	column := wire.Field{Name: ExplainColumn, Type: wire.OIDText}
-	if format == router.PlanJSON {
-		column.Type = oidJSON
-	}
-	s.fanout.SendColumn(column, "EXPLAIN", lines...)
-}
-
 // explainOn runs EXPLAIN on one shard, and gives the lines of the plan.
 func (s *Dispatcher) explainOn(ctx context.Context, p execute.Fragment, write bool) ([]string, error) {
 	b, err := s.branches.Use(ctx, p.Shard)
@@ -90,9 +93,7 @@ func (s *Dispatcher) explainOn(ctx context.Context, p execute.Fragment, write bo
 	}
 	b.Rows = nil
 	if e, ok := err.(*lane.ServerError); ok && p.Restore != nil {
-		p.Restore((*wire.Error)(e))
+		p.Restore(e.Reported())
 	}
 	return lines, err
 }
-
-const ExplainColumn = "QUERY PLAN"

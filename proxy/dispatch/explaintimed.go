@@ -41,7 +41,6 @@ func (s *statement) explainTimed(ctx context.Context) error {
 	root := &trace.Root
 	root.Name, root.Loops, root.Time, root.Bytes = "Shardproxy", 1, time.Since(begun)-trace.Explaining, trace.Answered.Bytes
 	_, root.Rows, _ = wire.SplitTag(tag)
-
 	explanation, err := s.session.Explain(strings.TrimSpace(sql))
 	if err != nil {
 		return err

@@ -43,7 +43,7 @@ func (s *Dispatcher) LearnNumbers(t *router.Template) error {
 
 // asking returns a branch as package sequence uses it.
 func (s *Dispatcher) asking(b *branch.Branch) sequence.Backend {
-	return func(sql string) ([][]string, error) { return b.Run(sql) }
+	return b.Run
 }
 
 // sequencesOf returns the sequences from which a statement may draw by itself.

@@ -20,9 +20,7 @@ func (s *Dispatcher) RunPlanOn(ctx context.Context, shard topology.ShardID, t *r
 		return err
 	}
 	identifies := b.Begun && s.tx.WantIdentity(b, t)
-	if len(t.Effects.Numbers) > 0 {
-		s.BeforeNumbers(b, t)
-	}
+	s.BeforeNumbers(b, t)
 	if identifies {
 		return s.fanout.QueryAndIdentify(b, sql)
 	}

@@ -9,6 +9,7 @@ import (
 	"shardproxy/proxy/branch"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/lane"
+	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
@@ -20,6 +21,12 @@ import (
 //
 // Other rows may refer to the shard key that an UPDATE changes, as posts.user_id does to users.id. Then each row is updated on its old shard, where PostgreSQL
 // does what the foreign keys say. After that, the row and the rows that have got its new key move to the new shard unchanged.
+
+// moving is what PrepareMove has found.
+type moving struct {
+	followers []globalindex.Child // nil without a cascade
+	given     output.Position     // the position before the first row
+}
 
 // PrepareMove implements execute.Moves.
 func (s *statement) PrepareMove(ctx context.Context, table *topology.Table, moves []execute.Move) (cascades bool, err error) {
@@ -71,6 +78,11 @@ func (s *statement) Carry(ctx context.Context, table *topology.Table, moves []ex
 		return s.branches.OnBegun("SET LOCAL " + fence.MoveSetting + " = ''")
 	}
 	return s.stmt.Withhold(s.moving.given, err)
+}
+
+// MissedRows implements execute.Moves.
+func (s *statement) MissedRows(ctx context.Context, trails []router.Trail, wrote bool, states *execute.RelocationStates) (bool, error) {
+	return s.locate.StepsMissedRows(ctx, s.Template, trails, wrote, states)
 }
 
 // followers returns the tables whose rows go with a new shard key by ON UPDATE CASCADE, nil if the rows cannot move in that way.
@@ -217,9 +229,4 @@ func (s *statement) checkMovable(b *branch.Branch, table *topology.Table) error 
 		}
 	}
 	return nil
-}
-
-// MissedRows implements execute.Moves.
-func (s *statement) MissedRows(ctx context.Context, trails []router.Trail, wrote bool, states *execute.RelocationStates) (bool, error) {
-	return s.locate.StepsMissedRows(ctx, s.Template, trails, wrote, states)
 }

@@ -9,9 +9,7 @@ import (
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/fanout"
 	"shardproxy/proxy/lane"
-	"shardproxy/proxy/output"
 	"shardproxy/router"
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -42,12 +40,6 @@ type statement struct {
 	portal Portal // the client's, which an operator may leave open; or nil
 }
 
-// moving is what PrepareMove has found.
-type moving struct {
-	followers []globalindex.Child // nil without a cascade
-	given     output.Position     // the position before the first row
-}
-
 // State implements execute.Shards.
 func (s *Dispatcher) State() execute.State {
 	return execute.State{
@@ -75,6 +67,54 @@ func (s *statement) Deny(refusal *wire.Error) func() { return s.constraints.Deny
 func (s *statement) Expects(answer []byte) bool {
 	s.reuses = s.Prepared == nil || s.Template.State.Cursor != "" || s.matchesDescription(s.Prepared, answer)
 	return s.reuses
+}
+
+// Describe implements execute.Shards.
+func (s *statement) Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error) {
+	b, err := s.finalBranch(ctx, shard)
+	if err != nil {
+		return nil, nil, err
+	}
+	reply := lane.ParseProbe
+	if clients {
+		reply = lane.ParseHidden
+	}
+	if clients && s.Nested {
+		b.Restore = execute.NoPosition
+	}
+	b.AskDescription(text, reply)
+	err = b.Receive()
+	b.Restore = nil
+	return b.Params, b.Described, err
+}
+
+// Columns implements execute.Shards.
+func (s *statement) Columns(ctx context.Context, shard topology.ShardID, fields []wire.Field) ([]router.Column, []int, error) {
+	b, err := s.finalBranch(ctx, shard)
+	if err != nil {
+		return nil, nil, err
+	}
+	return s.fanout.TypedColumns(b, fields)
+}
+
+// BeforeCopies implements execute.Shards.
+func (s *statement) BeforeCopies(ctx context.Context) error {
+	return s.branches.Schema.RefreshJournal(ctx)
+}
+
+// Try implements execute.Conflicts.
+func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error) {
+	return s.constraints.TryUpsert(ctx, s.Nested, write)
+}
+
+// Settle implements execute.Conflicts.
+func (s *statement) Settle(ctx context.Context, write func() error) error {
+	return s.constraints.SettleWrite(ctx, write)
+}
+
+// PlaceRows implements execute.Conflicts.
+func (s *statement) PlaceRows(ctx context.Context, rows int, alone func(row int) (execute.Fragment, error)) ([]topology.ShardID, error) {
+	return s.constraints.PlaceRows(ctx, rows, alone)
 }
 
 // plan sets the plan of a statement.
@@ -112,58 +152,10 @@ func (s *statement) finalBranch(ctx context.Context, shard topology.ShardID) (*b
 	return s.use(ctx, shard)
 }
 
-// Describe implements execute.Shards.
-func (s *statement) Describe(ctx context.Context, shard topology.ShardID, text *backend.Statement, clients bool) (params, answer []byte, err error) {
-	b, err := s.finalBranch(ctx, shard)
-	if err != nil {
-		return nil, nil, err
-	}
-	reply := lane.ParseProbe
-	if clients {
-		reply = lane.ParseHidden
-	}
-	if clients && s.Nested {
-		b.Restore = execute.NoPosition
-	}
-	b.AskDescription(text, reply)
-	err = b.Receive()
-	b.Restore = nil
-	return b.Params, b.Described, err
-}
-
-// Columns implements execute.Shards.
-func (s *statement) Columns(ctx context.Context, shard topology.ShardID, fields []wire.Field) ([]router.Column, []int, error) {
-	b, err := s.finalBranch(ctx, shard)
-	if err != nil {
-		return nil, nil, err
-	}
-	return s.fanout.TypedColumns(b, fields)
-}
-
 // matchesDescription reports whether columns are the columns that were described to clients for a statement.
 // columns is a RowDescription or NoData message of any shard.
 func (s *Dispatcher) matchesDescription(st *backend.Statement, columns []byte) bool {
 	was := st.Description()
 	return was == nil ||
 		s.cluster.OwnTypes.SameDescription(s.client.Routes.Snap, was, &backend.Description{Shard: was.Shard, Params: was.Params, Columns: columns})
-}
-
-// BeforeCopies implements execute.Shards.
-func (s *statement) BeforeCopies(ctx context.Context) error {
-	return s.branches.Schema.RefreshJournal(ctx)
-}
-
-// Try implements execute.Conflicts.
-func (s *statement) Try(ctx context.Context, write func() (string, error)) (tag string, taken bool, err error) {
-	return s.constraints.TryUpsert(ctx, s.Nested, write)
-}
-
-// Settle implements execute.Conflicts.
-func (s *statement) Settle(ctx context.Context, write func() error) error {
-	return s.constraints.SettleWrite(ctx, write)
-}
-
-// PlaceRows implements execute.Conflicts.
-func (s *statement) PlaceRows(ctx context.Context, rows int, alone func(row int) (execute.Fragment, error)) ([]topology.ShardID, error) {
-	return s.constraints.PlaceRows(ctx, rows, alone)
 }

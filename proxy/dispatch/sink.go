@@ -49,6 +49,70 @@ func (s *statement) Send(ctx context.Context, b execute.Batch, out *execute.Sink
 	})
 }
 
+// Answer implements execute.Shards.
+func (s *statement) Answer(out *execute.Sink, rows *rowbuf.Buffer) error {
+	if head := out.TakeHead(); head != nil {
+		s.out.Write(head)
+	}
+	if rows == nil {
+		return nil
+	}
+	var m []byte
+	for row := range rows.All() {
+		m = binary.BigEndian.AppendUint16(append(m[:0], 'D', 0, 0, 0, 0), uint16(len(row)))
+		for _, e := range row {
+			m = append(m, e...)
+		}
+		binary.BigEndian.PutUint32(m[1:], uint32(len(m)-1))
+		if out.Rows == nil {
+			s.out.Write(m)
+		} else if err := out.Rows.Add(m[5:]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Merge implements execute.Shards.
+func (s *statement) Merge(ctx context.Context, m execute.Merging, out *execute.Sink) error {
+	g := s.fanout.BeginMerge(m)
+	s.merging = g
+	var limit uint32
+	if out.Portal != nil {
+		limit = out.Portal.Limit
+	}
+	batch, branches := g.Batch(limit, len(m.Fragments)), make([]*branch.Branch, 0, len(m.Fragments))
+	queries, err := s.queriesOf(ctx, m.Fragments, g.Portal, lane.ParseProbe)
+	if err != nil {
+		return err
+	}
+	cut := s.needsCut(m.Fragments)
+	if cut {
+		if err := s.bindAsCut(ctx, queries, nil); err != nil {
+			return lane.Restored(err, queries[0].Restore)
+		}
+	}
+	for _, q := range queries {
+		b := q.on
+		if branches = append(branches, b); !cut {
+			s.bindQuery(q)
+		}
+		if s.fanout.AddFront(g, b, m.Bounds, batch); s.Template.LocksInTurn() {
+			if err := b.Receive(); err != nil {
+				return lane.Restored(err, q.Restore)
+			}
+		}
+	}
+	s.branches.PushAll(branches)
+	if err := s.fanout.GiveRows(g, limit); err != nil {
+		return lane.Restored(err, execute.NoPosition)
+	}
+	if out.Portal != nil {
+		s.portal.StayMerging(g)
+	}
+	return nil
+}
+
 // collectQuery is Send for a nested SELECT.
 func (s *statement) collectQuery(ctx context.Context, b execute.Batch, into *rowbuf.Buffer) (string, error) {
 	for i := range b.Fragments {
@@ -73,30 +137,6 @@ func (s *Dispatcher) divert(into *rowbuf.Buffer, send func() (string, error)) (t
 		full = (&rowbuf.Bounds{Bytes: most + 1, BytesMax: most}).Exceeded(into.Gives)
 	}
 	return tag, cmp.Or(err, full)
-}
-
-// Answer implements execute.Shards.
-func (s *statement) Answer(out *execute.Sink, rows *rowbuf.Buffer) error {
-	if head := out.TakeHead(); head != nil {
-		s.out.Write(head)
-	}
-	if rows == nil {
-		return nil
-	}
-	var m []byte
-	for row := range rows.All() {
-		m = binary.BigEndian.AppendUint16(append(m[:0], 'D', 0, 0, 0, 0), uint16(len(row)))
-		for _, e := range row {
-			m = append(m, e...)
-		}
-		binary.BigEndian.PutUint32(m[1:], uint32(len(m)-1))
-		if out.Rows == nil {
-			s.out.Write(m)
-		} else if err := out.Rows.Add(m[5:]); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // sendFinal runs the final step of a Gather. A portal or a cursor stays on its shard.
@@ -194,44 +234,4 @@ func (s *Dispatcher) inTurn(ctx context.Context, parts []execute.Fragment, numbe
 		sum.Add(tag)
 	}
 	return sum.String(), nil
-}
-
-// Merge implements execute.Shards.
-func (s *statement) Merge(ctx context.Context, m execute.Merging, out *execute.Sink) error {
-	g := s.fanout.BeginMerge(m)
-	s.merging = g
-	var limit uint32
-	if out.Portal != nil {
-		limit = out.Portal.Limit
-	}
-	batch, branches := g.Batch(limit, len(m.Fragments)), make([]*branch.Branch, 0, len(m.Fragments))
-	queries, err := s.queriesOf(ctx, m.Fragments, g.Portal, lane.ParseProbe)
-	if err != nil {
-		return err
-	}
-	cut := s.needsCut(m.Fragments)
-	if cut {
-		if err := s.bindAsCut(ctx, queries, nil); err != nil {
-			return lane.Restored(err, queries[0].Restore)
-		}
-	}
-	for _, q := range queries {
-		b := q.on
-		if branches = append(branches, b); !cut {
-			s.bindQuery(q)
-		}
-		if s.fanout.AddFront(g, b, m.Bounds, batch); s.Template.LocksInTurn() {
-			if err := b.Receive(); err != nil {
-				return lane.Restored(err, q.Restore)
-			}
-		}
-	}
-	s.branches.PushAll(branches)
-	if err := s.fanout.GiveRows(g, limit); err != nil {
-		return lane.Restored(err, execute.NoPosition)
-	}
-	if out.Portal != nil {
-		s.portal.StayMerging(g)
-	}
-	return nil
 }

@@ -25,6 +25,37 @@ func (s *statement) Nest(ctx context.Context, q execute.Nested) (*execute.Statem
 	return inner.Statement, inner, nil
 }
 
+// RunNested plans and runs a statement within the client's write, by the same operators as if the client had sent it. The result is its command tag.
+func (s *Dispatcher) RunNested(ctx context.Context, q execute.Nested, out *execute.Sink) (string, error) {
+	for {
+		st, err := s.nest(ctx, q)
+		if err != nil {
+			return "", err
+		}
+		if tag, err := st.runInWrite(ctx, out); err != attempt.ErrPlanAgain {
+			return tag, err
+		}
+	}
+}
+
+// RunDeferred is RunNested for a deferred statement of a trigger, which the caller has routed. Nobody gets its rows.
+// The error is attempt.ErrPlanAgain if the rows that it was to find may have left its shards.
+func (s *Dispatcher) RunDeferred(ctx context.Context, r Routed, literals []router.Literal) error {
+	q, err := execute.NewNested(&backend.Statement{SQL: r.SQL}, new(wire.Bind), nil, nil, lane.PlainResult)
+	if err != nil {
+		return err
+	}
+	q.Planned = &router.Planned{Template: r.Template, SQL: r.SQL, Literals: literals}
+	st, err := s.stepOn(q, r.Shards)
+	if err == nil {
+		_, err = st.runInWrite(ctx, &execute.Sink{Rows: &rowbuf.Buffer{Gives: "rows of a trigger's statement", Bounds: new(s.quota.CollectBounds())}})
+	}
+	if err != nil {
+		return err
+	}
+	return s.fanout.SyncOpen()
+}
+
 // nest plans a nested statement, and finds its shards.
 func (s *Dispatcher) nest(ctx context.Context, q execute.Nested) (*statement, error) {
 	for {
@@ -74,37 +105,6 @@ func (s *Dispatcher) stepOn(q execute.Nested, shards []topology.ShardID) (*state
 		return st, nil
 	}
 	return st, s.plan(st.Statement, router.Use{})
-}
-
-// RunNested plans and runs a statement within the client's write, by the same operators as if the client had sent it. The result is its command tag.
-func (s *Dispatcher) RunNested(ctx context.Context, q execute.Nested, out *execute.Sink) (string, error) {
-	for {
-		st, err := s.nest(ctx, q)
-		if err != nil {
-			return "", err
-		}
-		if tag, err := st.runInWrite(ctx, out); err != attempt.ErrPlanAgain {
-			return tag, err
-		}
-	}
-}
-
-// RunDeferred is RunNested for a deferred statement of a trigger, which the caller has routed. Nobody gets its rows.
-// The error is attempt.ErrPlanAgain if the rows that it was to find may have left its shards.
-func (s *Dispatcher) RunDeferred(ctx context.Context, r Routed, literals []router.Literal) error {
-	q, err := execute.NewNested(&backend.Statement{SQL: r.SQL}, new(wire.Bind), nil, nil, lane.PlainResult)
-	if err != nil {
-		return err
-	}
-	q.Planned = &router.Planned{Template: r.Template, SQL: r.SQL, Literals: literals}
-	st, err := s.stepOn(q, r.Shards)
-	if err == nil {
-		_, err = st.runInWrite(ctx, &execute.Sink{Rows: &rowbuf.Buffer{Gives: "rows of a trigger's statement", Bounds: new(s.quota.CollectBounds())}})
-	}
-	if err != nil {
-		return err
-	}
-	return s.fanout.SyncOpen()
 }
 
 func (s *statement) runInWrite(ctx context.Context, out *execute.Sink) (string, error) {

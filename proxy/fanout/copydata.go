@@ -10,6 +10,16 @@ import (
 	"shardproxy/wire"
 )
 
+// binarySignature is the length of the header of the binary COPY format, without an extension: 11 bytes of signature, 4
+// of flags, 4 of the extension's length.
+const binarySignature = 19
+
+// These are the types of messages that the proxy reads during COPY TO.
+var (
+	StopsCopy     = wire.TypesOf("HdcCEZSGW") // also CopyData: the next one may be a header or a trailer
+	stopsCopyPass = wire.TypesOf("HcCEZSGW")  // CopyData passes to the client
+)
+
 // CopyFrom passes the data of one shard's COPY TO on to the client.
 // Only the first shard's header is passed, and only the last shard's trailer of the binary format.
 func (s *Sender) CopyFrom(b *branch.Branch, c *router.CopyStmt, first, last bool) error {
@@ -97,13 +107,3 @@ func (s *Sender) copyRow(b *branch.Branch, c *router.CopyStmt, cut *bool, last b
 	}
 	return nil
 }
-
-// binarySignature is the length of the header of the binary COPY format, without an extension: 11 bytes of signature, 4
-// of flags, 4 of the extension's length.
-const binarySignature = 19
-
-// These are the types of messages that the proxy reads during COPY TO.
-var (
-	StopsCopy     = wire.TypesOf("HdcCEZSGW") // also CopyData: the next one may be a header or a trailer
-	stopsCopyPass = wire.TypesOf("HcCEZSGW")  // CopyData passes to the client
-)

@@ -16,6 +16,7 @@ import (
 	"shardproxy/proxy/output"
 	"shardproxy/router"
 	"shardproxy/shard/fence"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -102,6 +103,57 @@ func (s *Sender) ErrorFor(err error) *wire.Error {
 		return wire.Errorf(wire.CodeCannotConnectNow, "%v", err).WithHint("The shard's server does not answer. Try again later.")
 	}
 	return nil
+}
+
+// Abandon reports err to the client, and drops what the branches still answer. It returns lane.ErrSent then.
+// If the statement can be run again the client gets no error, and err is returned.
+func (s *Sender) Abandon(branches []*branch.Branch, err error) error {
+	repeats := s.stmt.MayRepeat(err)
+	if !repeats {
+		if e := s.ReportError(err); e != nil {
+			return e
+		}
+	}
+	defer s.out.Mute()()
+	for _, b := range branches {
+		b.KeepTag, b.Restore = false, nil
+		if b.InUse {
+			_ = b.Receive()
+		}
+	}
+	if repeats {
+		return err
+	}
+	return lane.ErrSent
+}
+
+// GiveUp ends a statement that failed with err: it reports err to the client, and stops the work that the shards still do. The result is lane.ErrSent once the
+// client has the error. It is err itself if the statement can be run again, or if the connection to the client has failed. endless says that the shards may
+// have any number of rows left.
+func (s *Sender) GiveUp(ctx context.Context, err error, endless bool) error {
+	e := s.ErrorFor(err)
+	if e == nil && err != lane.ErrSent { // the client is gone
+		return err
+	}
+	branches := slices.Clone(s.branches.All)
+	if endless || e != nil && e.Code == wire.CodeOutOfMemory {
+		s.branches.PushAll(branches) // else a query might begin after its cancel
+		s.branches.CancelBranches(ctx, branches)
+	}
+	err = s.Abandon(branches, err)
+	defer s.out.Mute()()
+	if e := s.SyncOpen(); e != nil && s.ErrorFor(e) == nil && e != lane.ErrSent {
+		return e
+	}
+	return err
+}
+
+// OnShard adds the name of the shard to the shard's error.
+func (s *Sender) OnShard(shard topology.ShardID, err error) error {
+	if e, ok := err.(*lane.ServerError); ok && e.Detail == "" {
+		e.Detail = "On shard " + s.client.ShardName(shard) + "."
+	}
+	return err
 }
 
 // killedError is the error for the client of a session that an operator has ended. err is what the client would have

@@ -15,16 +15,20 @@ import (
 	"shardproxy/wire"
 )
 
-// askRows adds a request for a number of rows, 0 for all, to the branch's output. The caller pushes the branch.
-func (s *Sender) askRows(g *Merging, f *front, rows uint32) {
-	b := f.on
-	b.Fetch(&f.Stream, g.Portal, rows)
-	if rows == 0 {
-		g.close(f)
-		if !s.stmt.Extended {
-			b.Sync()
-		}
+// BeginMerge returns a merge without shards.
+func (s *Sender) BeginMerge(m execute.Merging) *Merging {
+	s.merges++
+	return &Merging{
+		m: m.Op, order: m.Order, skip: m.Offset, left: m.Limit, Portal: lane.OwnPortal + strconv.Itoa(s.merges), Sequence: s.tx.Sequence,
+		last: make([][]byte, len(m.Op.Keys)),
 	}
+}
+
+// AddFront adds a branch to a merge, and asks its portal for rows as askRows does.
+func (s *Sender) AddFront(g *Merging, b *branch.Branch, bounds *rowbuf.Bounds, rows uint32) {
+	f := &front{on: b, bounds: bounds, keys: make([][]byte, len(g.m.Keys))}
+	f.Keep, g.fronts = f.hold, append(g.fronts, f)
+	s.askRows(g, f, rows)
 }
 
 // GiveRows sends the client up to limit rows, 0 for all, and then the end of the answer to Execute.
@@ -108,6 +112,18 @@ func (s *Sender) LeaveMerge(g *Merging) {
 		}
 	}
 	g.fronts, g.left = nil, 0
+}
+
+// askRows adds a request for a number of rows, 0 for all, to the branch's output. The caller pushes the branch.
+func (s *Sender) askRows(g *Merging, f *front, rows uint32) {
+	b := f.on
+	b.Fetch(&f.Stream, g.Portal, rows)
+	if rows == 0 {
+		g.close(f)
+		if !s.stmt.Extended {
+			b.Sync()
+		}
+	}
 }
 
 // endMerge ends a merge: it closes the portals on the shards, and drops the rows that still arrive.
@@ -211,20 +227,4 @@ func (s *Sender) pass(f *front, wanted bool) error {
 		return nil
 	}
 	return f.on.SkipRest()
-}
-
-// BeginMerge returns a merge without shards.
-func (s *Sender) BeginMerge(m execute.Merging) *Merging {
-	s.merges++
-	return &Merging{
-		m: m.Op, order: m.Order, skip: m.Offset, left: m.Limit, Portal: lane.OwnPortal + strconv.Itoa(s.merges), Sequence: s.tx.Sequence,
-		last: make([][]byte, len(m.Op.Keys)),
-	}
-}
-
-// AddFront adds a branch to a merge, and asks its portal for rows as askRows does.
-func (s *Sender) AddFront(g *Merging, b *branch.Branch, bounds *rowbuf.Bounds, rows uint32) {
-	f := &front{on: b, bounds: bounds, keys: make([][]byte, len(g.m.Keys))}
-	f.Keep, g.fronts = f.hold, append(g.fronts, f)
-	s.askRows(g, f, rows)
 }

@@ -11,17 +11,6 @@ import (
 	"shardproxy/wire"
 )
 
-// QueryAndIdentify is Query for a write, with branch.Transaction.AskIdentity behind it.
-func (s *Sender) QueryAndIdentify(b *branch.Branch, sql string) error {
-	b.Writes(s.stmt.Args.Keys)
-	s.stmt.BeginAnswer()
-	b.Query(sql, lane.QueryReply)
-	if err := b.ReceiveAhead(func() { s.tx.AskIdentity(b) }); err != nil {
-		return s.Abandon([]*branch.Branch{b}, err)
-	}
-	return b.Receive()
-}
-
 // RunOn runs SQL on one shard, in the simple protocol. The client gets the answer as it is.
 func (s *Sender) RunOn(ctx context.Context, shard topology.ShardID, sql string, write bool) error {
 	b, err := s.branches.ClaimOne(ctx, shard)
@@ -53,6 +42,17 @@ func (s *Sender) Query(b *branch.Branch, sql string, write bool) error {
 		return stale.ForClient(true)
 	}
 	return err
+}
+
+// QueryAndIdentify is Query for a write, with branch.Transaction.AskIdentity behind it.
+func (s *Sender) QueryAndIdentify(b *branch.Branch, sql string) error {
+	b.Writes(s.stmt.Args.Keys)
+	s.stmt.BeginAnswer()
+	b.Query(sql, lane.QueryReply)
+	if err := b.ReceiveAhead(func() { s.tx.AskIdentity(b) }); err != nil {
+		return s.Abandon([]*branch.Branch{b}, err)
+	}
+	return b.Receive()
 }
 
 // AskOn runs a query of the proxy's own on a shard, with the settings of the session.

@@ -2,8 +2,6 @@ package fanout
 
 import (
 	"context"
-	"slices"
-	"strconv"
 
 	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/branch"
@@ -32,29 +30,6 @@ type Sender struct {
 // New returns the Sender of a session.
 func New(client *clients.Client, round *attempt.Round, stmt *attempt.Statement, branches *branch.Set) *Sender {
 	return &Sender{cluster: client.Cluster, out: &client.Out, client: client, round: round, stmt: stmt, branches: branches, tx: branches.Tx}
-}
-
-// dispatch sends a part to its shard without waiting for the answer. rows says that the client gets the rows, first
-// that it gets the RowDescription. The command tag is kept in lane.Lane.Tag.
-func (s *Sender) dispatch(ctx context.Context, p execute.Fragment, write, first, rows bool) (*branch.Branch, error) {
-	b, err := s.load(ctx, p, write, first, rows)
-	if err != nil {
-		return nil, err
-	}
-	return b, b.Push()
-}
-
-// load is dispatch without sending.
-func (s *Sender) load(ctx context.Context, p execute.Fragment, write, first, rows bool) (*branch.Branch, error) {
-	b, err := s.branches.Use(ctx, p.Shard)
-	if err != nil {
-		return nil, err
-	}
-	if write {
-		b.Writes(s.stmt.Args.Keys)
-	}
-	s.Queue(b, p, first, rows)
-	return b, nil
 }
 
 // Queue adds a part to the output for its shard: see dispatch.
@@ -123,28 +98,6 @@ func (s *Sender) Gather(branches []*branch.Branch) (string, error) {
 	return sum.String(), nil
 }
 
-// Abandon reports err to the client, and drops what the branches still answer. It returns lane.ErrSent then.
-// If the statement can be run again the client gets no error, and err is returned.
-func (s *Sender) Abandon(branches []*branch.Branch, err error) error {
-	repeats := s.stmt.MayRepeat(err)
-	if !repeats {
-		if e := s.ReportError(err); e != nil {
-			return e
-		}
-	}
-	defer s.out.Mute()()
-	for _, b := range branches {
-		b.KeepTag, b.Restore = false, nil
-		if b.InUse {
-			_ = b.Receive()
-		}
-	}
-	if repeats {
-		return err
-	}
-	return lane.ErrSent
-}
-
 // OnAll runs a write on every shard, and gives an error unless all have the same command tag. It waits for the first
 // shard before it sends the others their part: the locks there put concurrent writers of a reference table in the same
 // order on all shards. While the others work, it calls meanwhile, if that is not nil. head is as for ErrorsFirst.
@@ -180,53 +133,6 @@ func (s *Sender) OnAll(ctx context.Context, parts []execute.Fragment, head []byt
 	return want, s.checkAgreement(first, tag, branches)
 }
 
-// checkAgreement reads the answers of the branches, and gives an error unless their command tags are the tag of the first
-// shard.
-func (s *Sender) checkAgreement(first *branch.Branch, want string, branches []*branch.Branch) error {
-	for i, b := range branches {
-		if err := b.Receive(); err != nil {
-			return s.Abandon(branches[i+1:], s.OnShard(b.Shard, err))
-		}
-		b.KeepTag, b.Restore = false, nil
-		if b.Tag != want {
-			return s.Abandon(branches[i+1:], wire.Errorf("XX001", "shards differ: %q on %s, %q on %s",
-				want, s.client.ShardName(first.Shard), b.Tag, s.client.ShardName(b.Shard)).
-				WithHint("Nothing was changed. Compare the table on both shards."))
-		}
-	}
-	return nil
-}
-
-// OnShard adds the name of the shard to the shard's error.
-func (s *Sender) OnShard(shard topology.ShardID, err error) error {
-	if e, ok := err.(*lane.ServerError); ok && e.Detail == "" {
-		e.Detail = "On shard " + s.client.ShardName(shard) + "."
-	}
-	return err
-}
-
-// TagSum adds up the command tags of several shards.
-type TagSum struct {
-	verb    string
-	rows    int64
-	counted bool // the tag has a number of rows
-}
-
-// Add adds the command tag of one shard.
-func (t *TagSum) Add(tag string) {
-	verb, rows, counted := wire.SplitTag(tag)
-	t.verb, t.counted = verb, counted
-	t.rows += rows
-}
-
-// String returns the command tag for the client.
-func (t *TagSum) String() string {
-	if !t.counted {
-		return t.verb
-	}
-	return t.verb + " " + strconv.FormatInt(t.rows, 10)
-}
-
 // EndOwn ends a statement that the proxy has sent to its branches by the extended protocol. err is the statement's error, or
 // nil. If the client used the simple protocol, EndOwn sends Sync to the branches, or gives the statement up after an error. If
 // the client used the extended protocol, its own Sync ends the statement, and EndOwn only returns err.
@@ -257,27 +163,6 @@ func (s *Sender) SyncOpen() error {
 		return nil
 	}
 	return s.branches.SyncAll(open)
-}
-
-// GiveUp ends a statement that failed with err: it reports err to the client, and stops the work that the shards still do. The result is lane.ErrSent once the
-// client has the error. It is err itself if the statement can be run again, or if the connection to the client has failed. endless says that the shards may
-// have any number of rows left.
-func (s *Sender) GiveUp(ctx context.Context, err error, endless bool) error {
-	e := s.ErrorFor(err)
-	if e == nil && err != lane.ErrSent { // the client is gone
-		return err
-	}
-	branches := slices.Clone(s.branches.All)
-	if endless || e != nil && e.Code == wire.CodeOutOfMemory {
-		s.branches.PushAll(branches) // else a query might begin after its cancel
-		s.branches.CancelBranches(ctx, branches)
-	}
-	err = s.Abandon(branches, err)
-	defer s.out.Mute()()
-	if e := s.SyncOpen(); e != nil && s.ErrorFor(e) == nil && e != lane.ErrSent {
-		return e
-	}
-	return err
 }
 
 // Rehearse runs parts only to see whether they fail, and takes back what they have done.
@@ -325,4 +210,44 @@ func (s *Sender) SendColumn(column wire.Field, tag string, values ...string) {
 	}
 	s.out.SetAppended(out)
 	s.out.Complete(tag)
+}
+
+// dispatch sends a part to its shard without waiting for the answer. rows says that the client gets the rows, first
+// that it gets the RowDescription. The command tag is kept in lane.Lane.Tag.
+func (s *Sender) dispatch(ctx context.Context, p execute.Fragment, write, first, rows bool) (*branch.Branch, error) {
+	b, err := s.load(ctx, p, write, first, rows)
+	if err != nil {
+		return nil, err
+	}
+	return b, b.Push()
+}
+
+// load is dispatch without sending.
+func (s *Sender) load(ctx context.Context, p execute.Fragment, write, first, rows bool) (*branch.Branch, error) {
+	b, err := s.branches.Use(ctx, p.Shard)
+	if err != nil {
+		return nil, err
+	}
+	if write {
+		b.Writes(s.stmt.Args.Keys)
+	}
+	s.Queue(b, p, first, rows)
+	return b, nil
+}
+
+// checkAgreement reads the answers of the branches, and gives an error unless their command tags are the tag of the first
+// shard.
+func (s *Sender) checkAgreement(first *branch.Branch, want string, branches []*branch.Branch) error {
+	for i, b := range branches {
+		if err := b.Receive(); err != nil {
+			return s.Abandon(branches[i+1:], s.OnShard(b.Shard, err))
+		}
+		b.KeepTag, b.Restore = false, nil
+		if b.Tag != want {
+			return s.Abandon(branches[i+1:], wire.Errorf("XX001", "shards differ: %q on %s, %q on %s",
+				want, s.client.ShardName(first.Shard), b.Tag, s.client.ShardName(b.Shard)).
+				WithHint("Nothing was changed. Compare the table on both shards."))
+		}
+	}
+	return nil
 }

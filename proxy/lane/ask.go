@@ -5,8 +5,25 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/rowbuf"
-	"shardproxy/wire"
 )
+
+// OwnPortal is the portal of the proxy's own statements. They must not use the unnamed portal, which may be the client's.
+const OwnPortal = backend.StatementPrefix + "portal"
+
+// BindNothing is the body of a Bind after the names: no parameters, and a result in text.
+var BindNothing = []byte{0, 0, 0, 0, 0, 0}
+
+// PlainResult is the list of result formats in a Bind message that asks for text.
+var PlainResult = []byte{0, 0}
+
+// BindTexts returns the body of a Bind after the names, with parameters and result in text.
+func BindTexts(params ...string) []byte {
+	bind := binary.BigEndian.AppendUint16([]byte{0, 0}, uint16(len(params)))
+	for _, p := range params {
+		bind = append(binary.BigEndian.AppendUint32(bind, uint32(len(p))), p...)
+	}
+	return append(bind, 0, 0)
+}
 
 // RunOwn runs a prepared statement in the proxy's own portal. bind is the body of Bind after the names; r says what its rows are for.
 func (l *Lane) RunOwn(statement string, bind []byte, r Reply) {
@@ -17,18 +34,6 @@ func (l *Lane) RunOwn(statement string, bind []byte, r Reply) {
 func (l *Lane) RunHeaded(statement string, bind []byte, r Reply, headed bool) {
 	l.Bind(OwnPortal, statement, bind, BindHidden)
 	l.ExecuteOwn(OwnPortal, r, headed)
-}
-
-// CopyIn runs a prepared COPY … FROM STDIN with all its data. A server that refuses the statement ignores the data.
-func (l *Lane) CopyIn(statement string, data []byte) {
-	l.send(func(dst []byte) []byte {
-		return wire.AppendHead(wire.AppendExecute(wire.AppendBind(dst, OwnPortal, statement, BindNothing), OwnPortal, 0), 'd', len(data))
-	})
-	l.Conn.Write(data)
-	l.send(func(dst []byte) []byte { return wire.AppendEmpty(dst, 'c') })
-	l.Await(BindHidden)
-	l.Await(ExecuteHidden)
-	l.CloseOwn(OwnPortal)
 }
 
 // ExecuteOwn runs a portal of the proxy's own to its end, and closes it.
@@ -60,24 +65,6 @@ func (l *Lane) Execute(sql string) {
 	l.ParseUnnamed(sql, ParseHidden)
 	l.RunOwn("", BindNothing, ExecuteHidden)
 }
-
-// OwnPortal is the portal of the proxy's own statements. They must not use the unnamed portal, which may be the client's.
-const OwnPortal = backend.StatementPrefix + "portal"
-
-// BindNothing is the body of a Bind after the names: no parameters, and a result in text.
-var BindNothing = []byte{0, 0, 0, 0, 0, 0}
-
-// BindTexts returns the body of a Bind after the names, with parameters and result in text.
-func BindTexts(params ...string) []byte {
-	bind := binary.BigEndian.AppendUint16([]byte{0, 0}, uint16(len(params)))
-	for _, p := range params {
-		bind = append(binary.BigEndian.AppendUint32(bind, uint32(len(p))), p...)
-	}
-	return append(bind, 0, 0)
-}
-
-// PlainResult is the list of result formats in a Bind message that asks for text.
-var PlainResult = []byte{0, 0}
 
 // Run runs a statement of the proxy's own on a lane and returns its rows. It uses the extended protocol while the client has a pipeline or a
 // transaction there: a simple Query would end the pipeline, and close the client's unnamed portal.

@@ -1,6 +1,22 @@
 package lane
 
-import "fmt"
+import (
+	"fmt"
+
+	"shardproxy/wire"
+)
+
+// CopyIn runs a prepared COPY … FROM STDIN with all its data. A server that refuses the statement ignores the data.
+func (l *Lane) CopyIn(statement string, data []byte) {
+	l.send(func(dst []byte) []byte {
+		return wire.AppendHead(wire.AppendExecute(wire.AppendBind(dst, OwnPortal, statement, BindNothing), OwnPortal, 0), 'd', len(data))
+	})
+	l.Conn.Write(data)
+	l.send(func(dst []byte) []byte { return wire.AppendEmpty(dst, 'c') })
+	l.Await(BindHidden)
+	l.Await(ExecuteHidden)
+	l.CloseOwn(OwnPortal)
+}
 
 // RefusedEarly gives the error by which a server has ended a COPY while the client still sends data; nil if there is
 // none.

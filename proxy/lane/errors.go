@@ -57,6 +57,16 @@ func Restored(err error, restore func(*wire.Error)) error {
 	return err
 }
 
+// Lose ends the lane after its connection has failed with err, or its answers have made no sense. It returns the statement's error.
+func (l *Lane) Lose(err error) error {
+	if err == io.EOF || err == io.ErrUnexpectedEOF {
+		err = errors.New("the server closed the connection unexpectedly")
+	}
+	l.Conn.Broken = true
+	l.expect, l.next, l.parsing = l.expect[:0], 0, l.parsing[:0]
+	return l.owner.Lose(err)
+}
+
 // dropToSync removes from expect the answers that will not come, as the server ignores all messages up to the next Sync.
 func (l *Lane) dropToSync() error {
 	l.Failed = true
@@ -107,14 +117,4 @@ func (l *Lane) takeError(m []byte, want Reply) error {
 		m = e.Append(nil)
 	}
 	return l.client.TakeError(e, m, want)
-}
-
-// Lose ends the lane after its connection has failed with err, or its answers have made no sense. It returns the statement's error.
-func (l *Lane) Lose(err error) error {
-	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		err = errors.New("the server closed the connection unexpectedly")
-	}
-	l.Conn.Broken = true
-	l.expect, l.next, l.parsing = l.expect[:0], 0, l.parsing[:0]
-	return l.owner.Lose(err)
 }

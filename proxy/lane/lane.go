@@ -15,6 +15,10 @@ import (
 // ErrorMax bounds the size of errors, notices and tags, which are decoded.
 const ErrorMax = 1 << 20
 
+// undrainedMax bounds the bytes that are sent to a backend before its answers are read. It is well below what the kernel buffers.
+// With more, backend and proxy could both block in writing to each other.
+const undrainedMax = 32 << 10
+
 // Lane is a backend that a session holds, with the list of answers that it still owes.
 type Lane struct {
 	Conn   *backend.Conn
@@ -103,36 +107,11 @@ func (l *Lane) Await(r Reply) {
 	l.Probed = l.Probed && (r == syncReply || r == closePortal)
 }
 
-func (l *Lane) last() *owedAnswer { return &l.expect[len(l.expect)-1] }
-
-func (l *Lane) pop() {
-	l.expect[l.next] = owedAnswer{}
-	l.next++
-	l.Answers++
-	if l.next == len(l.expect) {
-		l.expect, l.next = l.expect[:0], 0
-	}
-}
-
 // NoteText notes how the proxy has changed the statement of the last message.
 func (l *Lane) NoteText(text *FilledText) { l.last().text = text }
 
 // Filled returns what NoteText has noted for the current answer.
 func (l *Lane) Filled() *FilledText { return cmp.Or(l.expect[l.next].text, &FilledText{}) }
-
-// withTime returns the text that the backend gets for sql, and how it differs; nil if it does not.
-func (l *Lane) withTime(sql string) (string, *FilledText) {
-	text, inserted := l.owner.Fill(sql)
-	if len(inserted) == 0 {
-		return sql, nil
-	}
-	return text, &FilledText{SQL: strings.Clone(sql), Inserted: inserted}
-}
-
-func (l *Lane) needsTime(sql string) bool {
-	_, inserted := l.owner.Fill(sql)
-	return len(inserted) > 0
-}
 
 // MakeRoom reads the answers if further messages might block: see undrainedMax.
 func (l *Lane) MakeRoom() error {
@@ -152,6 +131,31 @@ func (l *Lane) IsIdle() bool {
 	return !l.Begun && l.Synced && !l.Pending() && l.Conn.Status == 'I' && !l.Conn.Broken
 }
 
+func (l *Lane) last() *owedAnswer { return &l.expect[len(l.expect)-1] }
+
+func (l *Lane) pop() {
+	l.expect[l.next] = owedAnswer{}
+	l.next++
+	l.Answers++
+	if l.next == len(l.expect) {
+		l.expect, l.next = l.expect[:0], 0
+	}
+}
+
+// withTime returns the text that the backend gets for sql, and how it differs; nil if it does not.
+func (l *Lane) withTime(sql string) (string, *FilledText) {
+	text, inserted := l.owner.Fill(sql)
+	if len(inserted) == 0 {
+		return sql, nil
+	}
+	return text, &FilledText{SQL: strings.Clone(sql), Inserted: inserted}
+}
+
+func (l *Lane) needsTime(sql string) bool {
+	_, inserted := l.owner.Fill(sql)
+	return len(inserted) > 0
+}
+
 // awaitsChange reports whether the lane was sent a write in its transaction, and is not yet known to have changed anything.
 func (l *Lane) awaitsChange() bool { return l.Begun && l.Wrote && !l.Changed }
 
@@ -165,7 +169,3 @@ func showsChange(tag []byte) bool {
 	}
 	return false
 }
-
-// undrainedMax bounds the bytes that are sent to a backend before its answers are read. It is well below what the kernel buffers.
-// With more, backend and proxy could both block in writing to each other.
-const undrainedMax = 32 << 10

@@ -32,15 +32,6 @@ func (l *Lane) BeginBind(portal, statement string, rest int) {
 	l.Await(BindReply)
 }
 
-// send appends the messages that build makes to the backend's output.
-func (l *Lane) send(build func(dst []byte) []byte) {
-	l.closeStray()
-	n := l.Conn.Unsent()
-	l.Conn.SetAppended(build(l.Conn.Append()))
-	l.undrain += l.Conn.Unsent() - n
-	l.Synced, l.pushed = false, false
-}
-
 // Query appends a simple Query to the backend's output: Receive sends it. Outside of a transaction block it sends Sync first, if messages of the
 // extended protocol came before: since PostgreSQL 17 the Query itself no longer ends their transaction.
 func (l *Lane) Query(sql string, r Reply) {
@@ -79,15 +70,6 @@ func (l *Lane) Push() error {
 	return nil
 }
 
-// complete makes the lane's output ready to be sent.
-func (l *Lane) complete() {
-	l.owner.Sending()
-	if !l.Synced && !l.pushed {
-		l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'H'))
-		l.pushed = true
-	}
-}
-
 // ReadyToPush is Push without the write, so that the caller can flush several lanes at once. It is false if there is nothing to send.
 func (l *Lane) ReadyToPush() bool {
 	if !l.Pending() || l.Conn.Unsent() == 0 && (l.Synced || l.pushed) {
@@ -95,4 +77,22 @@ func (l *Lane) ReadyToPush() bool {
 	}
 	l.complete()
 	return true
+}
+
+// send appends the messages that build makes to the backend's output.
+func (l *Lane) send(build func(dst []byte) []byte) {
+	l.closeStray()
+	n := l.Conn.Unsent()
+	l.Conn.SetAppended(build(l.Conn.Append()))
+	l.undrain += l.Conn.Unsent() - n
+	l.Synced, l.pushed = false, false
+}
+
+// complete makes the lane's output ready to be sent.
+func (l *Lane) complete() {
+	l.owner.Sending()
+	if !l.Synced && !l.pushed {
+		l.Conn.SetAppended(wire.AppendEmpty(l.Conn.Append(), 'H'))
+		l.pushed = true
+	}
 }

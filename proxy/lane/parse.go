@@ -8,39 +8,6 @@ import (
 	"shardproxy/wire"
 )
 
-// parse sends Parse. Before that it closes the statement that Conn.Hold names: the one used least recently where the
-// backend has too many, or an outdated one of the same name.
-func (l *Lane) parse(st *backend.Statement, types []byte, r Reply) {
-	if st.Name != "" {
-		if out := l.Conn.Hold(st); out != "" {
-			l.Close('S', out, closeHidden)
-			l.closing = append(l.closing, out)
-		}
-	}
-	l.closeStray()
-	sql, timed := l.withTime(st.SQL)
-	if timed != nil { // the text holds for this execution only
-		l.Conn.Spoil(st)
-	}
-	l.send(func(dst []byte) []byte { return wire.AppendParse(dst, st.Name, sql, types) })
-	l.Await(r)
-	l.last().timed = timed
-	l.parsing = append(l.parsing, st)
-}
-
-func (l *Lane) forgetParsing() {
-	for _, st := range l.parsing {
-		l.Conn.Forget(st)
-	}
-	l.asked = l.asked[:0]
-	for _, name := range l.closing { // its Close was ignored: the backend still has the statement
-		l.Conn.Restore(name)
-		l.Conn.Spoil(&backend.Statement{Name: name}) // it may have been spoiled before
-	}
-	l.closing = l.closing[:0]
-	l.parsing = slices.Delete(l.parsing, 0, len(l.parsing))
-}
-
 // SendParse sends Parse unless the lane's backend has the statement already. r says who gets ParseComplete: the client or the proxy.
 func (l *Lane) SendParse(st *backend.Statement, r Reply) {
 	l.Latest = st
@@ -116,4 +83,37 @@ func (l *Lane) ParseOnce(sql string, types []byte) {
 func (l *Lane) ParseUnnamed(sql string, r Reply) {
 	l.parse(&backend.Statement{SQL: sql}, nil, r)
 	l.Conn.Unnamed = 0
+}
+
+// parse sends Parse. Before that it closes the statement that Conn.Hold names: the one used least recently where the
+// backend has too many, or an outdated one of the same name.
+func (l *Lane) parse(st *backend.Statement, types []byte, r Reply) {
+	if st.Name != "" {
+		if out := l.Conn.Hold(st); out != "" {
+			l.Close('S', out, closeHidden)
+			l.closing = append(l.closing, out)
+		}
+	}
+	l.closeStray()
+	sql, timed := l.withTime(st.SQL)
+	if timed != nil { // the text holds for this execution only
+		l.Conn.Spoil(st)
+	}
+	l.send(func(dst []byte) []byte { return wire.AppendParse(dst, st.Name, sql, types) })
+	l.Await(r)
+	l.last().timed = timed
+	l.parsing = append(l.parsing, st)
+}
+
+func (l *Lane) forgetParsing() {
+	for _, st := range l.parsing {
+		l.Conn.Forget(st)
+	}
+	l.asked = l.asked[:0]
+	for _, name := range l.closing { // its Close was ignored: the backend still has the statement
+		l.Conn.Restore(name)
+		l.Conn.Spoil(&backend.Statement{Name: name}) // it may have been spoiled before
+	}
+	l.closing = l.closing[:0]
+	l.parsing = slices.Delete(l.parsing, 0, len(l.parsing))
 }

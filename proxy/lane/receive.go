@@ -60,6 +60,20 @@ func (l *Lane) ReceiveEach(unread int, ended func(Reply)) error {
 	return failed
 }
 
+// ReceiveNoticed is Receive. With notices, the client gets the notices of the proxy's own statements, as these fire its triggers.
+func (l *Lane) ReceiveNoticed(notices bool) error {
+	l.notices = notices
+	defer func() { l.notices = false }()
+	return l.Receive()
+}
+
+// Drain sends Sync, and drops all that the lane answers.
+func (l *Lane) Drain() error {
+	defer l.out.Mute()()
+	l.Sync()
+	return l.Receive()
+}
+
 // answer reads the oldest answer that the lane owes to its end. Within AwaitRow it stops at the next row.
 func (l *Lane) answer() (failed error) {
 	defer l.owner.Answered()
@@ -304,18 +318,4 @@ func (l *Lane) takeMessage(want Reply, typ byte, m []byte) (ends bool) {
 			want == executeCollect || want == ExecuteIdentity || want == ExecuteReport
 	}
 	return false
-}
-
-// ReceiveNoticed is Receive. With notices, the client gets the notices of the proxy's own statements, as these fire its triggers.
-func (l *Lane) ReceiveNoticed(notices bool) error {
-	l.notices = notices
-	defer func() { l.notices = false }()
-	return l.Receive()
-}
-
-// Drain sends Sync, and drops all that the lane answers.
-func (l *Lane) Drain() error {
-	defer l.out.Mute()()
-	l.Sync()
-	return l.Receive()
 }

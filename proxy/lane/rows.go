@@ -60,27 +60,6 @@ func (l *Lane) PassRow() error {
 	return nil
 }
 
-// skipHugeRow drops a row that is longer than rowMax, and gives the error for it; nil if the statement has failed by a
-// limit before.
-func (l *Lane) skipHugeRow() error {
-	_, size, err := l.Conn.Head()
-	if err != nil {
-		return l.Lose(err)
-	}
-	l.Conn.Skip(1)
-	if err := l.SkipRest(); err != nil {
-		return err
-	}
-	if into := l.expect[l.next].into; into != nil {
-		if into.Bounds.Full {
-			return nil
-		}
-		into.Bounds.Full, into.Columns = true, nil
-	}
-	return wire.Errorf(wire.CodeOutOfMemory, "a row of %d bytes is too large for a statement that needs rows of several shards at one place", size).
-		WithHint("Read it by its shard key, or leave the large column out. A bytea is twice as long as text.")
-}
-
 // Stream is a portal whose rows the caller reads one by one, as a merge does.
 type Stream struct {
 	Keep    func(m []byte) error // takes the rows that arrive outside of AwaitRow
@@ -126,4 +105,25 @@ func (l *Lane) SkipRest() error {
 			return nil
 		}
 	}
+}
+
+// skipHugeRow drops a row that is longer than rowMax, and gives the error for it; nil if the statement has failed by a
+// limit before.
+func (l *Lane) skipHugeRow() error {
+	_, size, err := l.Conn.Head()
+	if err != nil {
+		return l.Lose(err)
+	}
+	l.Conn.Skip(1)
+	if err := l.SkipRest(); err != nil {
+		return err
+	}
+	if into := l.expect[l.next].into; into != nil {
+		if into.Bounds.Full {
+			return nil
+		}
+		into.Bounds.Full, into.Columns = true, nil
+	}
+	return wire.Errorf(wire.CodeOutOfMemory, "a row of %d bytes is too large for a statement that needs rows of several shards at one place", size).
+		WithHint("Read it by its shard key, or leave the large column out. A bytea is twice as long as text.")
 }

@@ -44,15 +44,6 @@ func (l *Lane) NameNewPortal(name string, lasts bool) string {
 	return l.PortalName(name)
 }
 
-// beforeQuery is called before a simple Query.
-func (l *Lane) beforeQuery() {
-	if l.unnamed == portalRenamed {
-		l.closeStray()
-	} else {
-		l.unnamed = portalLost
-	}
-}
-
 // RewordPortal takes standInPortal out of an error, and reports whether it was there.
 func RewordPortal(e *wire.Error) bool {
 	message, where := e.Message, e.Where
@@ -74,6 +65,15 @@ func (l *Lane) CloseUnnamed() {
 
 // EndUnnamed is for a simple Query of the client, which ends the unnamed portal also if that has got a name.
 func (l *Lane) EndUnnamed() { l.strayPortal = l.strayPortal || l.unnamed == portalRenamed }
+
+// beforeQuery is called before a simple Query.
+func (l *Lane) beforeQuery() {
+	if l.unnamed == portalRenamed {
+		l.closeStray()
+	} else {
+		l.unnamed = portalLost
+	}
+}
 
 // closeStray closes the unnamed portal if the client has replaced it on another shard.
 func (l *Lane) closeStray() {

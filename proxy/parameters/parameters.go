@@ -64,6 +64,16 @@ var Reportable = []string{
 	"session_authorization", "standard_conforming_strings", "TimeZone",
 }
 
+// reading are the parameters that decide how PostgreSQL reads literals and finds names when it parses a statement.
+var reading = []string{
+	"array_nulls", "backslash_quote", "bytea_output", "client_encoding", "datestyle", "default_text_search_config", "intervalstyle",
+	"lc_monetary", "lc_numeric", "lc_time", "role", "search_path", "session_authorization", "standard_conforming_strings", "timezone",
+	"timezone_abbreviations", "transform_null_equals", "xmlbinary", "xmloption",
+}
+
+// Watched are the parameters by which the proxy itself reads a statement, and sends notices.
+var Watched = []string{"client_min_messages", "search_path", "standard_conforming_strings", "client_encoding", "role", "session_authorization", SnapshotSetting}
+
 // Apply makes settings those of the session, and updates what follows from them for the reading of statements.
 func (s *Parameters) Apply(settings *backend.Settings) {
 	s.Settings = settings
@@ -84,11 +94,10 @@ func (s *Parameters) Apply(settings *backend.Settings) {
 	}
 }
 
-// reading are the parameters that decide how PostgreSQL reads literals and finds names when it parses a statement.
-var reading = []string{
-	"array_nulls", "backslash_quote", "bytea_output", "client_encoding", "datestyle", "default_text_search_config", "intervalstyle",
-	"lc_monetary", "lc_numeric", "lc_time", "role", "search_path", "session_authorization", "standard_conforming_strings", "timezone",
-	"timezone_abbreviations", "transform_null_equals", "xmlbinary", "xmloption",
+// Restore is Apply for a change that no shard has reported.
+func (s *Parameters) Restore(settings *backend.Settings) {
+	s.Apply(settings)
+	s.Announce()
 }
 
 // Announce tells the client the changed values of reported parameters, after the proxy has changed settings itself, so
@@ -120,6 +129,112 @@ func (s *Parameters) ForBackend(be *backend.Conn, settings *backend.Settings) *b
 type otherOrigin struct {
 	origin         *backend.Origin
 	settings, onto *backend.Settings
+}
+
+// TakeReport handles the ParameterStatus message m of a shard. The client gets it only if the value is new to it:
+// several shards report the same, and so does a backend that is given the session's settings.
+func (s *Parameters) TakeReport(m []byte) error {
+	name, rest, err := wire.String(m[5:])
+	if err != nil {
+		return err
+	}
+	value, _, err := wire.String(rest)
+	if err != nil {
+		return err
+	}
+	if name != "session_authorization" && name != "is_superuser" && name != "in_hot_standby" {
+		s.tell(strings.Clone(name), strings.Clone(value))
+	}
+	return nil
+}
+
+// LoginValue gives the value of a parameter at login, if RESET on a backend may give another one: the startup message
+// has set it, or the server's defaults have changed since.
+func (s *Parameters) LoginValue(name string) (value string, ok bool) {
+	if value, ok = s.Base.Get(name); !ok && s.cluster.Origins.Changed(s.client.User.ServerUser) {
+		value, ok = s.Defaults.Origin.Values[name]
+	}
+	return value, ok
+}
+
+// SetLocal notes the value that SET LOCAL has given a watched parameter.
+func (s *Parameters) SetLocal(name, value string) {
+	if name = strings.ToLower(name); !slices.Contains(Watched, name) {
+		return
+	}
+	if s.block.Local == nil {
+		s.block.Local = backend.NoSettings
+	}
+	s.block.Local = s.block.Local.With(name, value)
+	s.Apply(s.Settings)
+}
+
+// Impersonation returns SQL for the beginning of a simple Query on another connection of the session's user. The rest of that Query has the session's
+// role, and may write although the role's default is read-only. It is "" where the connection needs neither.
+// role, unless it is "", takes the place of the session's role.
+func (s *Parameters) Impersonation(role string) (sql string) {
+	if isOn(s.Defaults.Origin.Values["default_transaction_read_only"]) {
+		sql = "SET TRANSACTION READ WRITE;"
+	}
+	for _, name := range []string{"session_authorization", "role"} {
+		if value, ok := s.Reading.Get(name); ok {
+			sql += "SET LOCAL " + name + " = " + backend.Literal(value) + ";"
+		}
+	}
+	if role != "" {
+		sql += "SET LOCAL role = " + backend.Literal(role) + ";"
+	}
+	return sql
+}
+
+// IsoDates reports whether datestyle is ISO, unless code has changed it. Shards report a change only at the end of a round.
+func (s *Parameters) IsoDates() bool {
+	style, _ := s.lastReported("DateStyle")
+	_, local := s.block.LocalValue("datestyle")
+	return strings.HasPrefix(style, "ISO") && strings.HasPrefix(s.valueIn(s.Settings, "datestyle"), "ISO") && !local
+}
+
+// ClientEncoding returns the setting client_encoding as it holds now, with SET LOCAL.
+func (s *Parameters) ClientEncoding() string {
+	if s.block.Local != nil {
+		if v, ok := s.block.Local.Get("client_encoding"); ok {
+			return v
+		}
+	}
+	return s.encodingOf(s.Settings)
+}
+
+// ReadAsThen returns SQL that sets the parameters by which a statement was read when the client prepared it, and SQL that sets the
+// present values again. Usually both are "". After a change of search_path they are, too: PostgreSQL then reads the statement by the new settings.
+func (s *Parameters) ReadAsThen(st *backend.Statement) (there, back string) {
+	then, now := st.Reading(), s.Reading
+	if then == now || then.Equal(now) || s.searchPathIn(then) != s.searchPathIn(now) {
+		return "", ""
+	}
+	var before, after []string
+	for _, name := range reading {
+		was, is := s.valueIn(then, name), s.valueIn(now, name)
+		if was == is || name == "role" || name == "session_authorization" || name == "client_encoding" {
+			continue
+		}
+		before = append(before, "pg_catalog.set_config("+backend.Literal(name)+","+backend.Literal(was)+",true)")
+		after = append(after, "pg_catalog.set_config("+backend.Literal(name)+","+backend.Literal(is)+",true)")
+	}
+	if len(before) == 0 {
+		return "", ""
+	}
+	return "SELECT " + strings.Join(before, ","), "SELECT " + strings.Join(after, ",")
+}
+
+// IgnoreEntries has the rest of the round planned without look-ups, as entries may be missing.
+func (s *Parameters) IgnoreEntries() { s.Env = s.cluster.Envs.Asking(s.Env) }
+
+// SetTemporaries has later statements planned with these objects.
+func (s *Parameters) SetTemporaries(found *topology.Temporaries) {
+	if s.Temporaries != found {
+		s.Temporaries = found
+		s.Apply(s.Settings)
+	}
 }
 
 // lastReported returns the value of a parameter that was last reported to the client.
@@ -164,65 +279,6 @@ func effective(params map[string]string, settings *backend.Settings, name string
 	return v, ok
 }
 
-// TakeReport handles the ParameterStatus message m of a shard. The client gets it only if the value is new to it:
-// several shards report the same, and so does a backend that is given the session's settings.
-func (s *Parameters) TakeReport(m []byte) error {
-	name, rest, err := wire.String(m[5:])
-	if err != nil {
-		return err
-	}
-	value, _, err := wire.String(rest)
-	if err != nil {
-		return err
-	}
-	if name != "session_authorization" && name != "is_superuser" && name != "in_hot_standby" {
-		s.tell(strings.Clone(name), strings.Clone(value))
-	}
-	return nil
-}
-
-// LoginValue gives the value of a parameter at login, if RESET on a backend may give another one: the startup message
-// has set it, or the server's defaults have changed since.
-func (s *Parameters) LoginValue(name string) (value string, ok bool) {
-	if value, ok = s.Base.Get(name); !ok && s.cluster.Origins.Changed(s.client.User.ServerUser) {
-		value, ok = s.Defaults.Origin.Values[name]
-	}
-	return value, ok
-}
-
-// Watched are the parameters by which the proxy itself reads a statement, and sends notices.
-var Watched = []string{"client_min_messages", "search_path", "standard_conforming_strings", "client_encoding", "role", "session_authorization", SnapshotSetting}
-
-// SetLocal notes the value that SET LOCAL has given a watched parameter.
-func (s *Parameters) SetLocal(name, value string) {
-	if name = strings.ToLower(name); !slices.Contains(Watched, name) {
-		return
-	}
-	if s.block.Local == nil {
-		s.block.Local = backend.NoSettings
-	}
-	s.block.Local = s.block.Local.With(name, value)
-	s.Apply(s.Settings)
-}
-
-// Impersonation returns SQL for the beginning of a simple Query on another connection of the session's user. The rest of that Query has the session's
-// role, and may write although the role's default is read-only. It is "" where the connection needs neither.
-// role, unless it is "", takes the place of the session's role.
-func (s *Parameters) Impersonation(role string) (sql string) {
-	if isOn(s.Defaults.Origin.Values["default_transaction_read_only"]) {
-		sql = "SET TRANSACTION READ WRITE;"
-	}
-	for _, name := range []string{"session_authorization", "role"} {
-		if value, ok := s.Reading.Get(name); ok {
-			sql += "SET LOCAL " + name + " = " + backend.Literal(value) + ";"
-		}
-	}
-	if role != "" {
-		sql += "SET LOCAL role = " + backend.Literal(role) + ";"
-	}
-	return sql
-}
-
 // valueIn gives the value of a parameter by settings, or else the one that the session began with.
 func (s *Parameters) valueIn(settings *backend.Settings, name string) string {
 	if value, ok := settings.Get(name); ok {
@@ -231,67 +287,11 @@ func (s *Parameters) valueIn(settings *backend.Settings, name string) string {
 	return s.Defaults.Origin.Values[name]
 }
 
-// IsoDates reports whether datestyle is ISO, unless code has changed it. Shards report a change only at the end of a round.
-func (s *Parameters) IsoDates() bool {
-	style, _ := s.lastReported("DateStyle")
-	_, local := s.block.LocalValue("datestyle")
-	return strings.HasPrefix(style, "ISO") && strings.HasPrefix(s.valueIn(s.Settings, "datestyle"), "ISO") && !local
-}
-
 func (s *Parameters) searchPathIn(settings *backend.Settings) string {
 	return s.valueIn(settings, "search_path")
-}
-
-// ClientEncoding returns the setting client_encoding as it holds now, with SET LOCAL.
-func (s *Parameters) ClientEncoding() string {
-	if s.block.Local != nil {
-		if v, ok := s.block.Local.Get("client_encoding"); ok {
-			return v
-		}
-	}
-	return s.encodingOf(s.Settings)
 }
 
 func (s *Parameters) encodingOf(settings *backend.Settings) string {
 	v, _ := effective(s.Defaults.Params, settings, "client_encoding")
 	return v
-}
-
-// ReadAsThen returns SQL that sets the parameters by which a statement was read when the client prepared it, and SQL that sets the
-// present values again. Usually both are "". After a change of search_path they are, too: PostgreSQL then reads the statement by the new settings.
-func (s *Parameters) ReadAsThen(st *backend.Statement) (there, back string) {
-	then, now := st.Reading(), s.Reading
-	if then == now || then.Equal(now) || s.searchPathIn(then) != s.searchPathIn(now) {
-		return "", ""
-	}
-	var before, after []string
-	for _, name := range reading {
-		was, is := s.valueIn(then, name), s.valueIn(now, name)
-		if was == is || name == "role" || name == "session_authorization" || name == "client_encoding" {
-			continue
-		}
-		before = append(before, "pg_catalog.set_config("+backend.Literal(name)+","+backend.Literal(was)+",true)")
-		after = append(after, "pg_catalog.set_config("+backend.Literal(name)+","+backend.Literal(is)+",true)")
-	}
-	if len(before) == 0 {
-		return "", ""
-	}
-	return "SELECT " + strings.Join(before, ","), "SELECT " + strings.Join(after, ",")
-}
-
-// Restore is Apply for a change that no shard has reported.
-func (s *Parameters) Restore(settings *backend.Settings) {
-	s.Apply(settings)
-	s.Announce()
-}
-
-// IgnoreEntries has the rest of the round planned without look-ups, as entries may be missing.
-func (s *Parameters) IgnoreEntries() { s.Env = s.cluster.Envs.Asking(s.Env) }
-
-// SetTemporaries has later statements planned with these objects.
-func (s *Parameters) SetTemporaries(found *topology.Temporaries) {
-	if s.Temporaries != found {
-		s.Temporaries = found
-		s.Apply(s.Settings)
-	}
 }

@@ -13,6 +13,21 @@ import (
 	"shardproxy/wire"
 )
 
+// ReadSetting says whether replicas may answer: see topology.ReadMode.
+const ReadSetting = "shardproxy.read"
+
+// SnapshotSetting says whether a read over several shards takes a cut ("exact"), or each shard its own snapshot ("shard").
+const SnapshotSetting = "shardproxy.snapshot"
+
+// CheckSnapshotSetting returns an error for a value that SnapshotSetting cannot have.
+func CheckSnapshotSetting(value string) *wire.Error {
+	if value == "exact" || value == "shard" {
+		return nil
+	}
+	return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": \"%s\"", SnapshotSetting, value).
+		WithHint("Available values: exact, shard.")
+}
+
 // FromStartup gives the run-time parameters of a startup message: those that it names, and those in "options". The
 // proxy's own parameter shardproxy.read is returned separately.
 func FromStartup(params map[string]string) (settings *backend.Settings, read topology.ReadMode, err error) {
@@ -67,6 +82,30 @@ func FromStartup(params map[string]string) (settings *backend.Settings, read top
 	return settings, read, nil
 }
 
+// StartWith makes the settings of the startup message the session's own, and reports them to the client. check gets settings that are new to the proxy.
+func (s *Parameters) StartWith(ctx context.Context, base *backend.Settings, check func(context.Context, *backend.Settings) (*cluster.Login, error)) error {
+	s.Base, s.Defaults = backend.NoSettings, s.cluster.Origins.Of(ctx, s.cluster.Snapshot(), s.client.User.ServerUser, s.cluster.Defaults.Load())
+	s.Apply(backend.NoSettings)
+	name, named := base.Get("application_name")
+	checked := base.Without("application_name") // every value is valid, and many clients have their own
+	l, err := s.Defaults.Logins.Of(checked, func() (*cluster.Login, error) { return check(ctx, checked) })
+	if err != nil {
+		return err
+	}
+	if named {
+		name = cleanASCII(name)
+	}
+	s.reported, s.application = l.Reports, name
+	s.Base = l.WithName(name)
+	s.Apply(s.Base)
+	for _, name := range Reportable {
+		if value, ok := s.lastReported(name); ok {
+			s.out.SetAppended(wire.AppendParameterStatus(s.out.Append(), name, value))
+		}
+	}
+	return nil
+}
+
 // splitOptions splits "options" into words as PostgreSQL does: at white space, where a backslash makes the next byte
 // part of a word.
 func splitOptions(s string) []string {
@@ -93,21 +132,6 @@ func splitOptions(s string) []string {
 	return words
 }
 
-// SnapshotSetting says whether a read over several shards takes a cut ("exact"), or each shard its own snapshot ("shard").
-const SnapshotSetting = "shardproxy.snapshot"
-
-// CheckSnapshotSetting returns an error for a value that SnapshotSetting cannot have.
-func CheckSnapshotSetting(value string) *wire.Error {
-	if value == "exact" || value == "shard" {
-		return nil
-	}
-	return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": \"%s\"", SnapshotSetting, value).
-		WithHint("Available values: exact, shard.")
-}
-
-// ReadSetting says whether replicas may answer: see topology.ReadMode.
-const ReadSetting = "shardproxy.read"
-
 // cleanASCII does to application_name what PostgreSQL does.
 func cleanASCII(s string) string {
 	b := []byte(s)
@@ -117,28 +141,4 @@ func cleanASCII(s string) string {
 		}
 	}
 	return string(b)
-}
-
-// StartWith makes the settings of the startup message the session's own, and reports them to the client. check gets settings that are new to the proxy.
-func (s *Parameters) StartWith(ctx context.Context, base *backend.Settings, check func(context.Context, *backend.Settings) (*cluster.Login, error)) error {
-	s.Base, s.Defaults = backend.NoSettings, s.cluster.Origins.Of(ctx, s.cluster.Snapshot(), s.client.User.ServerUser, s.cluster.Defaults.Load())
-	s.Apply(backend.NoSettings)
-	name, named := base.Get("application_name")
-	checked := base.Without("application_name") // every value is valid, and many clients have their own
-	l, err := s.Defaults.Logins.Of(checked, func() (*cluster.Login, error) { return check(ctx, checked) })
-	if err != nil {
-		return err
-	}
-	if named {
-		name = cleanASCII(name)
-	}
-	s.reported, s.application = l.Reports, name
-	s.Base = l.WithName(name)
-	s.Apply(s.Base)
-	for _, name := range Reportable {
-		if value, ok := s.lastReported(name); ok {
-			s.out.SetAppended(wire.AppendParameterStatus(s.out.Append(), name, value))
-		}
-	}
-	return nil
 }

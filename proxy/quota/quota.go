@@ -68,10 +68,14 @@ func (s *Quota) BeginScatter(ctx context.Context, t *router.Template, shards []t
 	return err
 }
 
-func (s *Quota) scatterLimitError(why string) *wire.Error {
-	s.cluster.Stats.Refused(cluster.LimitScatters)
-	return wire.Errorf(wire.CodeTooManyConnections, "%s", why).
-		WithHint("Try again later, add a condition on the shard key, or raise max_scatters of limits or of the user.")
+// EndScatter ends the session's turn for statements over several shards, if it has one.
+func (s *Quota) EndScatter() {
+	if s.Scatters {
+		s.Scatters = false
+		live := s.cluster.Live()
+		s.cluster.ScatterTurns.End(cluster.AllScatters, live.Scatters.Running)
+		s.cluster.ScatterTurns.End(s.client.User.Name, s.limitsOf(live).MaxScatters)
+	}
 }
 
 // ShardLimitError gives an error if the limits do not allow a statement to go to these shards, else nil.
@@ -104,7 +108,8 @@ func (s *Quota) ShardLimitError(t *router.Template, shards []topology.ShardID) *
 		WithHint("%s, or raise max_shards of the user or of limits.", hint)
 }
 
-func keyOf(table *topology.Table) string { return table.Name + "." + table.KeyColumn() }
+// fanOut bounds WaveWidth.
+const fanOut = 64
 
 // WaveWidth is how many shards work at the same time if a statement can take them a few at a time. Such a statement is not wide.
 func (s *Quota) WaveWidth() int { return min(fanOut, s.cluster.Live().NarrowMost()) }
@@ -127,15 +132,10 @@ const (
 	bytesInMessage = 512 << 20 // a message of PostgreSQL has at most 1 GB
 )
 
-// EndScatter ends the session's turn for statements over several shards, if it has one.
-func (s *Quota) EndScatter() {
-	if s.Scatters {
-		s.Scatters = false
-		live := s.cluster.Live()
-		s.cluster.ScatterTurns.End(cluster.AllScatters, live.Scatters.Running)
-		s.cluster.ScatterTurns.End(s.client.User.Name, s.limitsOf(live).MaxScatters)
-	}
+func (s *Quota) scatterLimitError(why string) *wire.Error {
+	s.cluster.Stats.Refused(cluster.LimitScatters)
+	return wire.Errorf(wire.CodeTooManyConnections, "%s", why).
+		WithHint("Try again later, add a condition on the shard key, or raise max_scatters of limits or of the user.")
 }
 
-// fanOut bounds WaveWidth.
-const fanOut = 64
+func keyOf(table *topology.Table) string { return table.Name + "." + table.KeyColumn() }

@@ -17,6 +17,20 @@ type Holdings struct {
 	Tied    bool // one that is pinned, or has written
 }
 
+// exactLeast is how long a statement must usually take to run on replicas.
+const exactLeast = 5 * time.Millisecond
+
+// ReadMode gives the value of shardproxy.read that is in force. The transaction's goes before the session's, then come
+// those of the startup message, the user and the configuration.
+func (s *Reads) ReadMode() topology.ReadMode {
+	for _, m := range [...]topology.ReadMode{s.block.Read, s.Mode, s.Base, s.client.User.Read} {
+		if m.From != topology.ReadUnset {
+			return m
+		}
+	}
+	return s.cluster.Live().Reads.Mode
+}
+
 // ChooseMode decides whether the current statement may read from replicas, and sets Reads.Now. It may if it is the only statement of its transaction,
 // or if the transaction is READ ONLY. The result says that the primary can answer if a replica fails: see FallBack.
 func (s *Reads) ChooseMode(t *router.Template, has Holdings) (fallsBack bool) {
@@ -29,6 +43,43 @@ func (s *Reads) ChooseMode(t *router.Template, has Holdings) (fallsBack bool) {
 	fallsBack = s.OnReplicas() && s.Asked >= 0 && !has.Begun
 	s.round.AllowPrimary(fallsBack)
 	return fallsBack
+}
+
+// OnReplicas reports whether the current statement may use replicas.
+func (s *Reads) OnReplicas() bool { return s.Now.From != topology.ReadUnset }
+
+// UsePrimaries has the current statement use primaries, until resume.
+func (s *Reads) UsePrimaries() (resume func()) {
+	before := s.Now
+	s.Now = topology.ReadMode{}
+	return func() { s.Now = before }
+}
+
+// StayOnPrimaries is for a statement that runs further statements.
+func (s *Reads) StayOnPrimaries() { s.Now, s.Asked = topology.ReadMode{}, -1 }
+
+// TakeDoubt reports once whether replicas have answered whose primary has not confirmed the map.
+func (s *Reads) TakeDoubt() (doubted bool) {
+	doubted, s.doubted = s.doubted, false
+	return doubted
+}
+
+// FallBack has the messages of the current statement read again for the primary, if the client has no part of the answer. undo ends the replicas' work.
+func (s *Reads) FallBack(undo func()) bool {
+	if !s.round.RestartStatement(s.Asked, undo) {
+		return false
+	}
+	s.Now, s.failed, s.doubted = topology.ReadMode{}, true, false
+	s.cluster.Stats.Reads[cluster.ReadFailed].Add(1)
+	return true
+}
+
+// NotePace comes at the end of a round. It notes how long the statement has taken, if ChooseMode has asked for that.
+func (s *Reads) NotePace(now time.Time) {
+	t, began := s.timed, s.client.Asked
+	if s.timed = nil; t != nil && !began.IsZero() && !s.client.Waiter.Waited(began) {
+		t.Habits().Pace.Took(int64(now.Sub(began)), int64(exactLeast/2))
+	}
 }
 
 // continuesReading reports whether a READ ONLY transaction that reads from replicas can run a statement there.
@@ -60,33 +111,4 @@ func (s *Reads) modeFor(t *router.Template) (none topology.ReadMode) {
 		return none
 	}
 	return mode
-}
-
-// OnReplicas reports whether the current statement may use replicas.
-func (s *Reads) OnReplicas() bool { return s.Now.From != topology.ReadUnset }
-
-// UsePrimaries has the current statement use primaries, until resume.
-func (s *Reads) UsePrimaries() (resume func()) {
-	before := s.Now
-	s.Now = topology.ReadMode{}
-	return func() { s.Now = before }
-}
-
-// StayOnPrimaries is for a statement that runs further statements.
-func (s *Reads) StayOnPrimaries() { s.Now, s.Asked = topology.ReadMode{}, -1 }
-
-// TakeDoubt reports once whether replicas have answered whose primary has not confirmed the map.
-func (s *Reads) TakeDoubt() (doubted bool) {
-	doubted, s.doubted = s.doubted, false
-	return doubted
-}
-
-// FallBack has the messages of the current statement read again for the primary, if the client has no part of the answer. undo ends the replicas' work.
-func (s *Reads) FallBack(undo func()) bool {
-	if !s.round.RestartStatement(s.Asked, undo) {
-		return false
-	}
-	s.Now, s.failed, s.doubted = topology.ReadMode{}, true, false
-	s.cluster.Stats.Reads[cluster.ReadFailed].Add(1)
-	return true
 }

@@ -66,6 +66,27 @@ type Lasting struct {
 	seen seen
 }
 
+// EndRound forgets what belongs to a round. It is called when the client gets ReadyForQuery, or when the round is run again.
+func (s *Reads) EndRound(now time.Time) {
+	s.Now, s.failed, s.doubted, s.Blind, s.Asked = topology.ReadMode{}, false, false, false, -1
+	if s.seen.open { // later rounds must see at least what this one has seen
+		s.seen.answered(s.cluster.MomentOf(now))
+	}
+}
+
+// LeaseAge returns how long ago the node was asked. It is the longest duration if it never was.
+func LeaseAge(lease *backend.Lease, now time.Time) time.Duration {
+	if lease == nil {
+		return 1<<63 - 1
+	}
+	return now.Sub(lease.At)
+}
+
+// TakesCuts reports whether the current statement has to see crossings whole. A read mode that allows old rows does without.
+func (s *Reads) TakesCuts() bool {
+	return !s.params.OwnSnapshots && !s.params.IsBound() && (!s.OnReplicas() || s.Now.From == topology.ReadExact)
+}
+
 // renewLease asks the primary of a shard for the epoch of its fence. It is for pools of a primary that are not used
 // otherwise, since all reads go to replicas. nil: there was no answer.
 func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard, pool *backend.Pool) *backend.Lease {
@@ -91,25 +112,4 @@ func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard,
 	}
 	pool.SetLease(lease)
 	return lease
-}
-
-// EndRound forgets what belongs to a round. It is called when the client gets ReadyForQuery, or when the round is run again.
-func (s *Reads) EndRound(now time.Time) {
-	s.Now, s.failed, s.doubted, s.Blind, s.Asked = topology.ReadMode{}, false, false, false, -1
-	if s.seen.open { // later rounds must see at least what this one has seen
-		s.seen.answered(s.cluster.MomentOf(now))
-	}
-}
-
-// LeaseAge returns how long ago the node was asked. It is the longest duration if it never was.
-func LeaseAge(lease *backend.Lease, now time.Time) time.Duration {
-	if lease == nil {
-		return 1<<63 - 1
-	}
-	return now.Sub(lease.At)
-}
-
-// TakesCuts reports whether the current statement has to see crossings whole. A read mode that allows old rows does without.
-func (s *Reads) TakesCuts() bool {
-	return !s.params.OwnSnapshots && !s.params.IsBound() && (!s.OnReplicas() || s.Now.From == topology.ReadExact)
 }

@@ -3,8 +3,6 @@ package replicas
 import (
 	"context"
 	"errors"
-	"net/url"
-	"strconv"
 	"time"
 
 	"shardproxy/proxy/backend"
@@ -13,15 +11,36 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// ReadMode gives the value of shardproxy.read that is in force. The transaction's goes before the session's, then come
-// those of the startup message, the user and the configuration.
-func (s *Reads) ReadMode() topology.ReadMode {
-	for _, m := range [...]topology.ReadMode{s.block.Read, s.Mode, s.Base, s.client.User.Read} {
-		if m.From != topology.ReadUnset {
-			return m
-		}
+// Acquire takes a backend of a replica for the current statement. It gives nil if the primary must answer.
+func (s *Reads) Acquire(ctx context.Context, to *cluster.Route, shard topology.ShardID) (*backend.Node, *backend.Conn, error) {
+	exact := s.Now.From == topology.ReadExact
+	if exact && s.End == nil {
+		return nil, nil, nil
 	}
-	return s.cluster.Live().Reads.Mode
+	node, pool := s.choose(ctx, to, shard)
+	if node == nil {
+		return nil, nil, nil
+	}
+	be, err := pool.Acquire(ctx, &s.client.Waiter)
+	switch {
+	case errors.Is(err, backend.ErrCanceled), ctx.Err() != nil:
+		return nil, nil, err
+	case err != nil:
+		to.Shard.Suspect(node)
+		s.cluster.Stats.Reads[cluster.ReadDown].Add(1)
+		return nil, nil, nil
+	// The replica may have restarted with older data, or the wait for the backend was long.
+	case !exact && (!node.Covers(be) || !s.FreshEnough(shard, node, be)), !s.Confirmed(ctx, to, shard):
+		pool.Release(be)
+		to.Shard.Look()
+		s.cluster.Stats.Reads[cluster.ReadStale].Add(1)
+		return nil, nil, nil
+	}
+	node.Begin()
+	if !exact { // the caller counts an exact read, once the replica has caught up
+		s.cluster.Stats.Reads[cluster.ReadReplica].Add(1)
+	}
+	return node, be, nil
 }
 
 // choose picks the replica that answers the current statement, and its pool. nil: the primary answers.
@@ -62,38 +81,6 @@ func (s *Reads) choose(ctx context.Context, to *cluster.Route, shard topology.Sh
 		to.Pools[at].Store(pool)
 	}
 	return to.Replicas[at], pool
-}
-
-// Acquire takes a backend of a replica for the current statement. It gives nil if the primary must answer.
-func (s *Reads) Acquire(ctx context.Context, to *cluster.Route, shard topology.ShardID) (*backend.Node, *backend.Conn, error) {
-	exact := s.Now.From == topology.ReadExact
-	if exact && s.End == nil {
-		return nil, nil, nil
-	}
-	node, pool := s.choose(ctx, to, shard)
-	if node == nil {
-		return nil, nil, nil
-	}
-	be, err := pool.Acquire(ctx, &s.client.Waiter)
-	switch {
-	case errors.Is(err, backend.ErrCanceled), ctx.Err() != nil:
-		return nil, nil, err
-	case err != nil:
-		to.Shard.Suspect(node)
-		s.cluster.Stats.Reads[cluster.ReadDown].Add(1)
-		return nil, nil, nil
-	// The replica may have restarted with older data, or the wait for the backend was long.
-	case !exact && (!node.Covers(be) || !s.FreshEnough(shard, node, be)), !s.Confirmed(ctx, to, shard):
-		pool.Release(be)
-		to.Shard.Look()
-		s.cluster.Stats.Reads[cluster.ReadStale].Add(1)
-		return nil, nil, nil
-	}
-	node.Begin()
-	if !exact { // the caller counts an exact read, once the replica has caught up
-		s.cluster.Stats.Reads[cluster.ReadReplica].Add(1)
-	}
-	return node, be, nil
 }
 
 // FreshEnough reports whether a replica has the data that the read mode of the current statement asks for. be is as for
@@ -174,33 +161,6 @@ func (s *Reads) mayCatchUp(n *backend.Node) bool {
 	return n.Follows(s.End.Timeline) && n.Lag() <= cluster.NotFar && n.Awaits(s.client.Asked)
 }
 
-// anyOne stands for all shards in a token.
-const anyOne = "*"
-
-// Token gives the value of SHOW shardproxy.token.
-func (s *Reads) Token() string {
-	token := strconv.FormatUint(uint64(s.client.Routes.Snap.Epoch), 10)
-	shards := s.client.Routes.Snap.Shards
-	if !s.client.Routes.Replicated || len(shards) > cluster.LooksMax {
-		return token + "/" + anyOne
-	}
-	older := s.cluster.MomentOf(time.Now().Add(-s.cluster.Live().Reads.LagMax)) // every replica that may answer reads has what is older than this
-	for i, last := range s.seen.list {
-		if max(last.at, last.primary) > max(older, 0) {
-			token += "/" + url.PathEscape(shards[i].Name)
-		}
-	}
-	return token
-}
-
-// NotePace comes at the end of a round. It notes how long the statement has taken, if ChooseMode has asked for that.
-func (s *Reads) NotePace(now time.Time) {
-	t, began := s.timed, s.client.Asked
-	if s.timed = nil; t != nil && !began.IsZero() && !s.client.Waiter.Waited(began) {
-		t.Habits().Pace.Took(int64(now.Sub(began)), int64(exactLeast/2))
-	}
-}
-
 // AwaitWALEnd waits until the primary has said where its WAL ends. nil: it has not said so in time.
 func (s *Reads) AwaitWALEnd(ctx context.Context, q *cluster.WALEndRequest) (*inspect.WALEnd, error) {
 	if q == nil {
@@ -222,30 +182,4 @@ func (s *Reads) AwaitWALEnd(ctx context.Context, q *cluster.WALEndRequest) (*ins
 		return nil, backend.ErrCanceled
 	}
 	return nil, nil
-}
-
-// exactLeast is how long a statement must usually take to run on replicas.
-const exactLeast = 5 * time.Millisecond
-
-// RequireShards has later reads see all that is committed by now on the shards that the words of a token name.
-func (s *Reads) RequireShards(words []string) {
-	shards := len(s.client.Routes.Snap.Shards)
-	for _, word := range words {
-		name, _ := url.PathUnescape(word)
-		if id, ok := s.client.Routes.Snap.ShardByName(name); ok {
-			s.seen.requireLatest(id, shards)
-		} else {
-			s.NoteAllSeen(shards)
-		}
-	}
-}
-
-// NoteAllSeen is for a session that may have seen anything on any of so many shards.
-func (s *Reads) NoteAllSeen(shards int) { s.seen.noteAll(shards, s.cluster.MomentOf(time.Now())) }
-
-// NoteShown notes that the session has seen rows of a shard, or has written there. by is the replica, nil for the primary.
-func (s *Reads) NoteShown(shard topology.ShardID, by *backend.Node, wrote bool) {
-	if s.client.Routes.Replicated {
-		s.seen.note(shard, len(s.client.Routes.Snap.Shards), by, wrote)
-	}
 }

@@ -2,6 +2,7 @@ package replicas
 
 import (
 	"slices"
+	"time"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
@@ -29,6 +30,16 @@ type look struct {
 	primary cluster.Moment // when the primary last showed or wrote something; ThisRound as above
 	wrote   cluster.Moment // when the session last wrote something; ThisRound as above
 }
+
+// NoteShown notes that the session has seen rows of a shard, or has written there. by is the replica, nil for the primary.
+func (s *Reads) NoteShown(shard topology.ShardID, by *backend.Node, wrote bool) {
+	if s.client.Routes.Replicated {
+		s.seen.note(shard, len(s.client.Routes.Snap.Shards), by, wrote)
+	}
+}
+
+// NoteAllSeen is for a session that may have seen anything on any of so many shards.
+func (s *Reads) NoteAllSeen(shards int) { s.seen.noteAll(shards, s.cluster.MomentOf(time.Now())) }
 
 // note notes that the session has seen rows of a shard, or has written there. by is the replica, nil for the primary.
 // shards is the number of all shards.

@@ -58,7 +58,7 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 		// Check now, while the session can still change to a newer map.
 		err = s.branches.Map.CheckEpochs(shards)
 		if err == nil && s.names.owed == p && branch.WritesRows(p.template) && s.locate.FitsOneShard(p.template, shards) {
-			// another shard would join the transaction
+			// A Parse on any other shard would bring that shard into the transaction.
 			err = s.sendParseTo(ctx, p, shards[0])
 		} else if err == nil {
 			err = s.sendOwedParse(ctx)
@@ -187,6 +187,9 @@ func (s *pipeline) target(ctx context.Context) (*prepared, route, error) {
 		}
 	}
 }
+
+// StreamAbove is the size in bytes above which a Bind message is passed on while it arrives, and not kept in memory.
+const StreamAbove = 64 << 10
 
 // bindLarge handles a Bind message above StreamAbove, which it passes to the shard while it arrives. The message is
 // held in memory all the same if its shard key is not near the beginning, or if it goes to several shards.

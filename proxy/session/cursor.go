@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"maps"
 	"slices"
 
 	"shardproxy/proxy/clients"
@@ -70,14 +69,4 @@ func (s *runner) closeCursor(ctx context.Context, t *router.Template, sql string
 	delete(s.names.portals, t.Utility.Name)
 	s.out.Complete("CLOSE CURSOR")
 	return nil
-}
-
-// forgetBehind forgets the portals and merges that were begun after a savepoint, which has this number in transaction.Block.Sequence.
-// ROLLBACK TO has ended them on the shards.
-func (s *names) forgetBehind(savepoint int) {
-	gone := func(at *portal) bool { return at.merging != nil && at.merging.Sequence >= savepoint }
-	if gone(&s.portal) {
-		s.portal = portal{}
-	}
-	maps.DeleteFunc(s.portals, func(_ string, at *portal) bool { return at.sequence >= savepoint || gone(at) })
 }

@@ -34,7 +34,6 @@ func (d *DDL) Transact(ctx context.Context, shards []topology.ShardID, asWritten
 		if err == nil {
 			err = s.constraints.CheckParents(&d.recount)
 		}
-
 		switch {
 		case asWritten:
 			return tag, err

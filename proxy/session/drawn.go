@@ -15,6 +15,23 @@ import (
 	"shardproxy/wire"
 )
 
+// drawnParams belongs to a prepared statement that draws numbers: they are parameters which the proxy adds.
+type drawnParams struct {
+	*router.Drawing
+	params int    // how many parameters the client has
+	types  []byte // that the client has declared for these
+}
+
+// describe removes the proxy's own parameters from the ParameterDescription message m.
+func (d *drawnParams) describe(m []byte) []byte {
+	if n := 7 + 4*d.params; len(m) > n {
+		m = bytes.Clone(m[:n])
+		binary.BigEndian.PutUint32(m[1:], uint32(n-1))
+		binary.BigEndian.PutUint16(m[5:], uint16(d.params))
+	}
+	return m
+}
+
 // runDrawn runs a statement that needs numbers.
 func (s *runner) runDrawn(ctx context.Context, t *router.Template, sql string) error {
 	s.constraints.ExpectReports(t) // a default may write
@@ -93,21 +110,4 @@ func (s *pipeline) bindDrawn(ctx context.Context, d *drawnParams, body []byte) (
 		}
 	}
 	return b.WithTexts(body[:len(body)-len(b.Rest):len(body)-len(b.Rest)], params, more, results)
-}
-
-// drawnParams belongs to a prepared statement that draws numbers: they are parameters which the proxy adds.
-type drawnParams struct {
-	*router.Drawing
-	params int    // how many parameters the client has
-	types  []byte // that the client has declared for these
-}
-
-// describe removes the proxy's own parameters from the ParameterDescription message m.
-func (d *drawnParams) describe(m []byte) []byte {
-	if n := 7 + 4*d.params; len(m) > n {
-		m = bytes.Clone(m[:n])
-		binary.BigEndian.PutUint32(m[1:], uint32(n-1))
-		binary.BigEndian.PutUint16(m[5:], uint16(d.params))
-	}
-	return m
 }

@@ -44,7 +44,7 @@ func (s *runner) evaluateArguments(ctx context.Context, r *request, shard topolo
 		return err
 	}
 	if use == nil { // else a further attempt may have another time
-		s.stmt.History.Evaluated = &attempt.EvaluatedArguments{r.command.sql, message}
+		s.stmt.History.Evaluated = &attempt.EvaluatedArguments{SQL: r.command.sql, Message: message}
 	}
 	r.bindTo(&dispatch.Bound{Message: message, Statement: r.prepared.statement})
 	return nil

@@ -141,6 +141,3 @@ func (s *pipeline) endPipeline(ctx context.Context) error {
 	}
 	return s.constraints.FinishImplicit(ctx)
 }
-
-// StreamAbove is the size in bytes above which a Bind message is passed on while it arrives, and not kept in memory.
-const StreamAbove = 64 << 10

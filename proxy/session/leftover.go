@@ -8,8 +8,15 @@ import (
 
 	"shardproxy/proxy/lane"
 	"shardproxy/router"
+	"shardproxy/router/sqltext"
 	"shardproxy/wire"
 )
+
+// leftover is what the client has not taken yet of an answer that several shards have given whole.
+type leftover struct {
+	rows []byte // DataRow messages
+	tag  string // command tag; "": the portal cannot run again
+}
 
 // givesPieces reports whether the shards can give the rows of a portal in pieces. They cannot where it writes: each shard has to
 // end its part before the client's first row.
@@ -61,4 +68,28 @@ func (s *pipeline) giveLeft(left *leftover, name string, limit uint32) error {
 	}
 	s.out.Complete(tag)
 	return nil
+}
+
+// endedPortal returns what a further Execute gets of a portal that has run to its end.
+func endedPortal(p *prepared) *leftover {
+	if !p.template.Traits.Returns {
+		return &leftover{}
+	}
+	lx, depth := sqltext.Lexer{SQL: p.sql, StdStrings: p.env.StdStrings}, 0
+	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
+		switch word := strings.ToLower(p.sql[lx.Start:lx.Pos]); {
+		case word == "(":
+			depth++
+		case word == ")":
+			depth--
+		case depth == 0 && emptyTags[word] != "":
+			return &leftover{tag: emptyTags[word]}
+		}
+	}
+	return &leftover{tag: emptyTags["select"]}
+}
+
+var emptyTags = map[string]string{
+	"select": "SELECT 0", "insert": "INSERT 0 0", "update": "UPDATE 0", "delete": "DELETE 0", "merge": "MERGE 0", "fetch": "FETCH 0",
+	"explain": "EXPLAIN", "show": "SHOW", "call": "CALL",
 }

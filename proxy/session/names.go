@@ -1,15 +1,12 @@
 package session
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"unicode/utf8"
 
-	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
-	"shardproxy/proxy/branch"
-	"shardproxy/proxy/dispatch"
-	"shardproxy/proxy/fanout"
 	"shardproxy/proxy/lane"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -149,13 +146,6 @@ func (s *names) overtakePortals(t *router.Template) {
 	}
 }
 
-func (p *portal) overtake(written *topology.Table) {
-	same := func(table *topology.Table) bool { return table.TableName == written.TableName }
-	if p.kind == onShards && p.prep.template.IsQuery() && slices.ContainsFunc(p.prep.template.Tables, same) {
-		p.bound.overtaken = true
-	}
-}
-
 // removePortal forgets a portal; "" is the unnamed one.
 func (s *names) removePortal(name string) {
 	if name == "" {
@@ -169,6 +159,16 @@ func (s *names) removePortal(name string) {
 func (s *names) forgetPortals() {
 	s.portal = portal{}
 	clear(s.portals)
+}
+
+// forgetBehind forgets the portals and merges that were begun after a savepoint, which has this number in transaction.Block.Sequence.
+// ROLLBACK TO has ended them on the shards.
+func (s *names) forgetBehind(savepoint int) {
+	gone := func(at *portal) bool { return at.merging != nil && at.merging.Sequence >= savepoint }
+	if gone(&s.portal) {
+		s.portal = portal{}
+	}
+	maps.DeleteFunc(s.portals, func(_ string, at *portal) bool { return at.sequence >= savepoint || gone(at) })
 }
 
 // clientNames replaces, in a message of PostgreSQL, the names by which backends know prepared statements by those of
@@ -203,59 +203,6 @@ func (s *names) drawnOf(bind []byte) *drawnParams {
 	return p.drawn
 }
 
-// portal is a prepared statement with its parameters.
-type portal struct {
-	policyValues *branch.PolicyValues // as Bind has computed them
-
-	kind  portalKind
-	prep  *prepared
-	shard topology.ShardID // onShard: where it exists
-	bound *boundPortal     // onShards: its parameters and shards
-	keys  router.Keys      // onShards, or if it writes: the shard keys that it concerns
-
-	merging *fanout.Merging // onShards: the merge that gives its rows, once it has begun; else nil
-	left    *leftover       // onShards: what the client can still take, once it has run to its end; else nil
-
-	sequence int    // transaction.Block.Sequence when it was made
-	head     []byte // the RowDescription for the client, if the shard's portal is that of a final step; else nil
-}
-
-// rename finds the shard of a portal in a new map, where it may have another number. If the shard has gone, the portal
-// is gone with its transaction.
-func (p *portal) rename(old, now *topology.Snapshot) {
-	if p.kind != onShard {
-		return
-	}
-	id, ok := now.ShardByName(old.Shards[p.shard].Name)
-	if !ok {
-		*p = portal{}
-		return
-	}
-	p.shard = id
-}
-
-// portalKind says where a portal exists.
-type portalKind uint8
-
-const (
-	noPortal portalKind = iota
-	onShard             // exists on a backend
-	onShards            // only in the proxy: Execute binds it on each of its shards
-	ours                // only in the proxy, which runs the statement itself
-)
-
-// boundPortal has the parameters of a statement that goes to several shards.
-type boundPortal struct {
-	route
-	dispatch.Bound
-	epoch     topology.Epoch // epoch of the map that shards belongs to
-	overtaken bool           // see overtakePortals
-
-	// What Bind has learned for a statement with a locate.RowCheck.
-	known    map[router.Entry][]topology.KeyHash
-	followed attempt.Followed
-}
-
 // within changes a shard's error about the statement into one about the text of PREPARE, which begins with head.
 func (p *prepared) within(head string, err error) error {
 	if e, ok := err.(*lane.ServerError); ok && e.Position > 0 {
@@ -263,12 +210,6 @@ func (p *prepared) within(head string, err error) error {
 		e.Position += utf8.RuneCountInString(head)
 	}
 	return err
-}
-
-// leftover is what the client has not taken yet of an answer that several shards have given whole.
-type leftover struct {
-	rows []byte // DataRow messages
-	tag  string // command tag; "": the portal cannot run again
 }
 
 // emptyStatement is the plan of a text without a statement.
@@ -291,11 +232,3 @@ func (p *prepared) takeParameters(types, m []byte) []byte {
 	}
 	return m
 }
-
-// StayOn implements dispatch.Portal.
-func (p *portal) StayOn(shard topology.ShardID, head []byte) {
-	p.kind, p.shard, p.head = onShard, shard, head
-}
-
-// StayMerging implements dispatch.Portal.
-func (p *portal) StayMerging(g *fanout.Merging) { p.merging = g }

@@ -48,6 +48,43 @@ func (s *rounds) chooseReads(t *router.Template) {
 	}
 }
 
+// end ends a round: it gives backends back and appends ReadyForQuery to the client's output, which is sent before the next wait for the client.
+// If the round must run again, it puts the client's messages back instead.
+func (s *rounds) end(ctx context.Context) {
+	if s.round.Code != "" {
+		outdated := s.round.Outdated
+		again := s.restart()
+		if outdated && again && !s.tx.Open {
+			_ = s.cluster.Schema.Reload(ctx) // if this fails, the next run finds the schema outdated, too
+		} else if outdated {
+			s.cluster.Schema.Changed() // a read might wait for the locks of this session
+		}
+		if again {
+			return
+		}
+	}
+	s.branches.EndRound(ctx)
+	if s.answers.hasNotifications() {
+		_ = s.answers.passNotifications() // the loss of the listening backend ends the session at its next Pause
+	}
+	s.constraints.EndRound()
+	s.numbers.EndRound()
+	if s.params.Env.Asks {
+		s.params.Apply(s.params.Settings)
+	}
+	now := time.Now()
+	s.reads.EndRound(now)
+	s.round.AllowPrimary(false)
+	s.out.Uncork()
+	s.cluster.Stats.Statements.Add(s.statements)
+	s.statements = 0
+	s.reads.NotePace(now)
+	if took, timed := s.client.EndRound(now); timed {
+		s.cluster.Heat.Statements.End(&s.ran, now, took)
+	}
+	s.out.SetAppended(wire.AppendReadyForQuery(s.out.Append(), s.tx.Status()))
+}
+
 // restart puts the session back to the start of the round and reports true, if the round can run again.
 func (s *rounds) restart() bool {
 	allowed := s.branches.LeavesOthers() && (!s.round.Open || len(s.tx.Cursors) == s.saved.cursors)
@@ -115,44 +152,6 @@ func (r *repeatable) noteExecute(s *pipeline, at *portal, body []byte) {
 	unnamed := len(body) == len(r.execute)
 	s.stmt.Attempt.OnlyStatement = !s.tx.Open && r.binds == 1 && r.executes == 1 && unnamed && (at.kind == onShards || len(r.bind) > 0)
 	copy(r.execute[:], body)
-}
-
-// end ends a round: it gives backends back and appends ReadyForQuery to the client's output, which is sent before the next wait for the client.
-// If the round must run again, it puts the client's messages back instead.
-func (s *rounds) end(ctx context.Context) {
-	if s.round.Code != "" {
-		outdated := s.round.Outdated
-		again := s.restart()
-		if outdated && again && !s.tx.Open {
-			_ = s.cluster.Schema.Reload(ctx) // if this fails, the next run finds the schema outdated, too
-		} else if outdated {
-			s.cluster.Schema.Changed() // a read might wait for the locks of this session
-		}
-		if again {
-			return
-		}
-	}
-
-	s.branches.EndRound(ctx)
-	if s.answers.hasNotifications() {
-		_ = s.answers.passNotifications() // the loss of the listening backend ends the session at its next Pause
-	}
-	s.constraints.EndRound()
-	s.numbers.EndRound()
-	if s.params.Env.Asks {
-		s.params.Apply(s.params.Settings)
-	}
-	now := time.Now()
-	s.reads.EndRound(now)
-	s.round.AllowPrimary(false)
-	s.out.Uncork()
-	s.cluster.Stats.Statements.Add(s.statements)
-	s.statements = 0
-	s.reads.NotePace(now)
-	if took, timed := s.client.EndRound(now); timed {
-		s.cluster.Heat.Statements.End(&s.ran, now, took)
-	}
-	s.out.SetAppended(wire.AppendReadyForQuery(s.out.Append(), s.tx.Status()))
 }
 
 func (r *repeatable) reset() {

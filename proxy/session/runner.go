@@ -60,6 +60,8 @@ func (s *runner) planAndRun(ctx context.Context, sql string) error {
 	return s.run(ctx, &r)
 }
 
+const exportColumn = "pg_export_snapshot"
+
 // runUtility runs a statement that has no route: the proxy answers it, or it contains another statement.
 func (s *runner) runUtility(ctx context.Context, t *router.Template, sql string) error {
 	switch t.Kind {
@@ -135,8 +137,6 @@ func ends(t *router.Template) bool {
 	}
 	return false
 }
-
-const exportColumn = "pg_export_snapshot"
 
 // beginAttempt has all parts forget the last attempt.
 func (s *runner) beginAttempt() {

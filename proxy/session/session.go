@@ -7,7 +7,7 @@ import (
 	"shardproxy/wire"
 )
 
-// clientSession serves one client from login to disconnect. It reads the client's messages and passes each to the part that handles it.
+// clientSession serves one client until the client rests or leaves. It passes each message to the part that handles it.
 type clientSession struct {
 	*core
 }

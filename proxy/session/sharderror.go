@@ -21,7 +21,6 @@ func (s *answers) takeError(b *branch.Branch, e *wire.Error, m []byte, want lane
 			return stale
 		}
 	}
-
 	code, parentless := e.Code, s.constraints.WantsParent(e)
 	again := s.constraints.InspectError(b, e, b.Restore != nil || want == lane.ParseProbe)
 	if s.rounds.recalled && again != constraints.ErrKeyMissed && parentless { // the round runs again, and looks up the shard

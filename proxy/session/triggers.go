@@ -42,7 +42,6 @@ func (s *runner) runDeferredText(ctx context.Context, reported []byte) error {
 	switch {
 	case err != nil:
 		return err
-
 	case t.Kind == router.Script:
 		return t.Refusal.Reason
 	case t.Traits.Schema || t.Kind == router.AllBare || t.Kind >= router.Copy && t.Kind != router.Notify:
@@ -55,7 +54,6 @@ func (s *runner) runDeferredText(ctx context.Context, reported []byte) error {
 			return err
 		}
 	}
-
 	defer func(outer router.Args) { s.stmt.Args = outer }(s.stmt.Args)
 	s.stmt.Args = router.Args{}
 	for {

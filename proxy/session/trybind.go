@@ -132,16 +132,6 @@ func (s *boundTrial) run(ctx context.Context, shard topology.ShardID) (hit bool,
 	return hit, err
 }
 
-// leavePortal forgets the unnamed portal if the Bind replaces it. It also closes the portal, unless that is on the shard that gets the Bind.
-func (s *pipeline) leavePortal(next topology.ShardID) {
-	if at := &s.names.portal; s.bindMessage.Portal == "" {
-		if at.kind == onShard && at.shard != next {
-			s.closeUnnamed()
-		}
-		s.resetUnnamed()
-	}
-}
-
 // failed returns the error of a try. After some errors the Bind is handled again (locate.Locator.Retry): then the answers since given are taken
 // back, or the error becomes the client's if the statement may have had an effect. parsed says that ParseComplete is among these answers.
 func (s *boundTrial) failed(err error, given output.Position, parsed, reports bool) error {
@@ -175,7 +165,7 @@ func (s *boundTrial) missedOn(shard topology.ShardID) {
 	}
 }
 
-// runPortal runs the client's portal on the shard. With attempt.Attempt.OnlyStatement, the pipeline has no other statement.
+// runPortal runs the client's portal on the shard. With onlyStatement, the pipeline has no other statement.
 func (s *boundTrial) runPortal(ctx context.Context, f execute.Fragment, onlyStatement bool) error {
 	t, name := s.prep.template, s.bindMessage.Portal
 	b, err := s.join(ctx, f.Shard, t.Traits.Write)

@@ -1,11 +1,9 @@
 package session
 
 import (
-	"strings"
-
 	"shardproxy/proxy/branch"
 	"shardproxy/proxy/lane"
-	"shardproxy/router/sqltext"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -20,6 +18,16 @@ func (s *pipeline) portalLasts(p *prepared) bool {
 func (s *pipeline) closeUnnamed() {
 	if b := s.branches.On(s.names.portal.shard); b != nil {
 		b.CloseUnnamed()
+	}
+}
+
+// leavePortal forgets the unnamed portal if the Bind replaces it. It also closes the portal, unless that is on the shard that gets the Bind.
+func (s *pipeline) leavePortal(next topology.ShardID) {
+	if at := &s.names.portal; s.bindMessage.Portal == "" {
+		if at.kind == onShard && at.shard != next {
+			s.closeUnnamed()
+		}
+		s.resetUnnamed()
 	}
 }
 
@@ -57,28 +65,4 @@ func (s *pipeline) describeLost(b *branch.Branch, at *portal) error {
 	}
 	s.out.Write(wire.WithFormats(b.Described, s.formats))
 	return nil
-}
-
-// endedPortal returns what a further Execute gets of a portal that has run to its end.
-func endedPortal(p *prepared) *leftover {
-	if !p.template.Traits.Returns {
-		return &leftover{}
-	}
-	lx, depth := sqltext.Lexer{SQL: p.sql, StdStrings: p.env.StdStrings}, 0
-	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		switch word := strings.ToLower(p.sql[lx.Start:lx.Pos]); {
-		case word == "(":
-			depth++
-		case word == ")":
-			depth--
-		case depth == 0 && emptyTags[word] != "":
-			return &leftover{tag: emptyTags[word]}
-		}
-	}
-	return &leftover{tag: emptyTags["select"]}
-}
-
-var emptyTags = map[string]string{
-	"select": "SELECT 0", "insert": "INSERT 0 0", "update": "UPDATE 0", "delete": "DELETE 0", "merge": "MERGE 0", "fetch": "FETCH 0",
-	"explain": "EXPLAIN", "show": "SHOW", "call": "CALL",
 }

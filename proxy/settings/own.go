@@ -110,6 +110,13 @@ func (s *Keeper) setRead(set *router.SetStmt) error {
 	return nil
 }
 
+// A token lets another session, on any proxy, see what this session has written. It has the epoch and the shards. It needs no times or WAL positions:
+// the other session gets the token after the writes, so it reads as if it had just written on these shards itself.
+//
+//	17/s1/s3    epoch 17, written on s1 and s3
+//	17/*        written on any shard
+const tokenSetting = "shardproxy.token"
+
 // setToken runs SET shardproxy.token, which lets the session see what another one has written. It waits until this
 // proxy has a map at least as new as that of the writes.
 func (s *Keeper) setToken(ctx context.Context, set *router.SetStmt) error {
@@ -138,10 +145,3 @@ func (s *Keeper) setToken(ctx context.Context, set *router.SetStmt) error {
 	s.out.Complete("SET")
 	return nil
 }
-
-// A token lets another session, on any proxy, see what this session has written. It has the epoch and the shards. It needs no times or WAL positions:
-// the other session gets the token after the writes, so it reads as if it had just written on these shards itself.
-//
-//	17/s1/s3    epoch 17, written on s1 and s3
-//	17/*        written on any shard
-const tokenSetting = "shardproxy.token"

@@ -95,6 +95,18 @@ func (s *Keeper) expectNames(text string) {
 	}
 }
 
+// NoteEntering flags a branch that is about to get a statement.
+func (s *Keeper) NoteEntering(b *branch.Branch) {
+	if s.expected.Residue != nil {
+		b.RanCode, b.Unread = true, b.Unread || s.expected.running
+	}
+}
+
+// HasISODates reports whether datestyle is certainly ISO.
+func (s *Keeper) HasISODates() bool {
+	return s.params.IsoDates() && !slices.ContainsFunc(s.branches.All, func(b *branch.Branch) bool { return b.RanCode })
+}
+
 // Follow brings the session up to date with what earlier statements have left, before the statement t runs. It reports whether it has asked a backend:
 // t may then need another plan.
 func (s *Keeper) Follow(t *router.Template) (asked bool, err error) {
@@ -415,16 +427,4 @@ func (c changedSettings) conflict(e backend.Setting) error {
 	}
 	return wire.Errorf(wire.CodeFeatureNotSupported, "a trigger or function has set \"%s\" to different values on several shards", e.Name).
 		WithHint("Use a statement for each shard key, or have the client change the setting.")
-}
-
-// HasISODates reports whether datestyle is certainly ISO.
-func (s *Keeper) HasISODates() bool {
-	return s.params.IsoDates() && !slices.ContainsFunc(s.branches.All, func(b *branch.Branch) bool { return b.RanCode })
-}
-
-// NoteEntering flags a branch that is about to get a statement.
-func (s *Keeper) NoteEntering(b *branch.Branch) {
-	if s.expected.Residue != nil {
-		b.RanCode, b.Unread = true, b.Unread || s.expected.running
-	}
 }

@@ -83,6 +83,13 @@ func (s *Keeper) Set(ctx context.Context, t *router.Template, sql string) error 
 	return nil
 }
 
+// DiscardAll is the part of DISCARD ALL that concerns settings.
+func (s *Keeper) DiscardAll() {
+	s.reads.Mode = topology.ReadMode{}
+	s.params.BindTo(topology.NoShard, "", "")
+	s.params.Restore(s.params.Base)
+}
+
 // followSet reads back what a successful SET has changed, and notes it for the session.
 func (s *Keeper) followSet(set router.SetStmt) error {
 	names := []string{set.Name}
@@ -239,11 +246,4 @@ func (s *Keeper) show(b *branch.Branch, name string) (string, error) {
 		return "", wire.Errorf(wire.CodeInternalError, "shard %s gave no value of %s", s.client.ShardName(b.Shard), name)
 	}
 	return b.Rows[0][0], nil
-}
-
-// DiscardAll is the part of DISCARD ALL that concerns settings.
-func (s *Keeper) DiscardAll() {
-	s.reads.Mode = topology.ReadMode{}
-	s.params.BindTo(topology.NoShard, "", "")
-	s.params.Restore(s.params.Base)
 }
