@@ -452,3 +452,12 @@ func TestLostWithSessionPooling(t *testing.T) {
 		t.Errorf("with a lock: %s, want an answer that begins with E:57P01", got)
 	}
 }
+
+// TestPinnedBackendReportsParameters: the backend that has checked the settings of a login goes on reporting their changes.
+func TestPinnedBackendReportsParameters(t *testing.T) {
+	c := newKit(t).connectAs("pooled", "work_mem", "7MB")
+	c.does("SET timezone = 'Asia/Tokyo'")
+	if got := c.parameters["TimeZone"]; got != "Asia/Tokyo" {
+		t.Errorf("TimeZone is reported as %q, want Asia/Tokyo", got)
+	}
+}

@@ -86,6 +86,7 @@ func (s *Settler) removeMet(c *copyConflict, f router.Finder) error {
 	case nil, errNoCopy: // it has just changed
 		return nil
 	case errRowThere: // its entry is about to commit
+		s.client.Waiter.Task.AnnounceBlocking()
 		time.Sleep(entryPause)
 		return nil
 	}

@@ -52,6 +52,7 @@ func (s *Settler) parentMoved(_ *branch.Branch, e *wire.Error) error {
 		return nil
 	}
 	if again := s.stmt.Missed(); again != nil {
+		s.client.Waiter.Task.AnnounceBlocking()
 		time.Sleep(hostPause) // for all its shards to commit
 		return again
 	}

@@ -145,7 +145,6 @@ func (d *DDL) SettleBesideWrites(ctx context.Context, sql string) error {
 func (d *DDL) KeysError(err error) error { return d.s.constraints.OwnError(err) }
 
 // Alone runs SQL on some shards at the same time, outside of a transaction. It returns the command tag, and the error of each shard.
-// The client gets their notices.
 func (d *DDL) Alone(ctx context.Context, sql string, shards ...topology.ShardID) (tag string, errs []error) {
 	branches, errs := make([]*branch.Branch, len(shards)), make([]error, len(shards))
 	for i, shard := range shards {

@@ -38,7 +38,10 @@ func (s *Keeper) checkSettings(ctx context.Context, settings *backend.Settings) 
 		return nil, err
 	}
 	b.Silent = true // the client gets all parameters together, in the greeting
-	defer func() { s.branches.Release() }()
+	defer func() {
+		b.Silent = false // with session pooling, the session keeps the backend
+		s.branches.Release()
+	}()
 	if err := b.Receive(); err != nil {
 		b.Conn.Broken = true
 		if e := s.fanout.ErrorFor(err); e != nil {
