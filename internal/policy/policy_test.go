@@ -68,6 +68,11 @@ const policy = `
 
 	otel otlp protobuf                                                  < proxy/tracing
 	otlp protobuf                                                       < proxy/tracing/tracingtest
+	wire topology topology/inspect topology/topologytest shard/fence    < proxy/branch/branchtest
+	router operate/upgrade internal/postgres proxy/backend/backendtest  < proxy/branch/branchtest
+	proxy/backend proxy/cluster proxy/transaction proxy/output          < proxy/branch/branchtest
+	proxy/lane proxy/clients proxy/attempt proxy/parameters             < proxy/branch/branchtest
+	proxy/quota proxy/replicas proxy/branch                             < proxy/branch/branchtest
 
 	proxy/backend topology                                              < proxy/cluster/drift
 	topology/inspect topology/fingerprint                               < proxy/cluster/drift
@@ -231,7 +236,7 @@ var clocks = []string{"internal/timelimit", "internal/sleep", "internal/progress
 var testPolicy = []string{
 	"admin/page", "proxy/backend/backendtest", "internal/pgtest", "internal/postgres", "internal/config", "internal/plot", "wire", "topology", "shard/fence",
 	"topology/topologytest", "topology/catalog", "topology/gossip", "topology/keeper", "topology/inspect",
-	"proxy/tracing", "proxy/tracing/tracingtest", "wire/pgoutput", "changes/slots", "operate/upgrade",
+	"proxy/tracing", "proxy/tracing/tracingtest", "wire/pgoutput", "changes/slots", "operate/upgrade", "proxy/backend", "proxy/branch/branchtest",
 	"pgx", "pgconn", "pgproto3", "libpq", "cmp", "goleak", "rapid", "errgroup",
 }
 
