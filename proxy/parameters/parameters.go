@@ -107,7 +107,7 @@ func (s *Parameters) Announce() {
 		if _, reported := s.Defaults.Params[name]; !reported { // servers of this version do not report it
 			continue
 		}
-		if value, ok := effective(s.Defaults.Params, s.Settings, name); ok {
+		if value, ok := effective(s.Defaults.Params, s.Settings, name); ok && name != "session_authorization" { // the client knows only its own name
 			s.tell(name, value)
 		}
 	}

@@ -41,7 +41,7 @@ func (s *Keeper) Set(ctx context.Context, t *router.Template, sql string) error 
 	}
 	switch {
 	case t.Utility.Set.Verb == router.SetResetAll:
-		return s.resetAll()
+		return s.resetAll(ctx)
 	case perTransaction && s.tx.Open:
 		if c := t.Utility.Constraints; len(c.Entries) > 0 {
 			sql = globalindex.Defer(c.Entries, c.Deferred) + ";" + sql
@@ -222,7 +222,7 @@ func (s *Keeper) tellOthers(done *branch.Branch, name, value string) error {
 }
 
 // resetAll runs RESET ALL.
-func (s *Keeper) resetAll() error {
+func (s *Keeper) resetAll(ctx context.Context) error {
 	s.reads.Mode = topology.ReadMode{}
 	want := s.params.Base
 	for _, name := range []string{"session_authorization", "role"} { // RESET ALL does not change these
@@ -231,8 +231,31 @@ func (s *Keeper) resetAll() error {
 		}
 	}
 	s.params.Restore(want)
+	for _, name := range s.tx.LocalNames() {
+		if err := s.resetLocal(ctx, name); err != nil {
+			return err
+		}
+	}
 	s.out.Complete("RESET")
 	return nil
+}
+
+// resetLocal is the part of RESET ALL for a parameter of SET LOCAL.
+func (s *Keeper) resetLocal(ctx context.Context, name string) error {
+	if isRole(name) || name == "seed" {
+		return nil
+	}
+	sql := "SET LOCAL " + topology.Identifier(name) + " TO DEFAULT"
+	if value, ok := s.params.LoginValue(name); ok {
+		sql = setLocalSQL(backend.Setting{Name: name, Value: value})
+	}
+	if _, err := s.fanout.RunEverywhere(ctx, sql); err != nil {
+		return err
+	}
+	if err := s.followLocal(name); err != nil {
+		return err
+	}
+	return s.overrideLocal(name)
 }
 
 // show returns the value of a parameter on a branch.

@@ -74,6 +74,8 @@ func testAsPostgreSQL(t *testing.T, c *cluster.Cluster, shards *backendtest.Shar
 		"BEGIN; SET LOCAL work_mem = '5MB'; COMMIT",
 		"BEGIN; SET LOCAL work_mem = '5MB'; SET work_mem = '6MB'",
 		"BEGIN; SET LOCAL work_mem = '5MB'; RESET work_mem",
+		"BEGIN; SET LOCAL work_mem = '5MB'; RESET ALL",
+		"SET work_mem = '6MB'; BEGIN; SET LOCAL work_mem = '5MB'; RESET ALL; COMMIT",
 		"BEGIN; SAVEPOINT a; SET LOCAL work_mem = '5MB'; RELEASE a",
 		"BEGIN; SAVEPOINT a; SET LOCAL work_mem = '5MB'; ROLLBACK TO a",
 		"SELECT set_config('work_mem', '5MB', false)",

@@ -83,6 +83,16 @@ func (b *Block) LocalValue(name string) (string, bool) {
 	return "", false
 }
 
+// LocalNames returns the parameters that SET LOCAL has set, apart from the modes of the transaction.
+func (b *Block) LocalNames() (names []string) {
+	for _, e := range b.log {
+		if name := e.Sets.Name; !e.Mode && name != "" && name != "constraints" && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // Lost reports whether the transaction has failed, and there is no savepoint to which the client could return.
 func (b *Block) Lost() bool { return b.Failed && (b.Doomed || !b.Has(Logged.isSavepoint)) }
 

@@ -63,7 +63,7 @@ func Start(t testing.TB, sql string) (*cluster.Cluster, *backendtest.Shards) {
 
 func newCluster(t testing.TB, snap *topology.Snapshot, live cluster.Live) *cluster.Cluster {
 	t.Helper()
-	live.Service = &cluster.User{Name: postgres.Superuser, ServerUser: postgres.Superuser}
+	live.Service = &cluster.User{Name: "app", ServerUser: postgres.Superuser}
 	fixed := cluster.Fixed{Cluster: "kit", Database: "app", Topology: snap, Router: router.DefaultConfig(), Log: slog.New(slog.DiscardHandler)}
 	c, err := cluster.New(cluster.Config{Fixed: fixed, Live: live})
 	Must(t, err)
