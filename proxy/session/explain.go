@@ -63,7 +63,8 @@ func (s *runner) explainer() *explain.Explainer {
 // explainedSession implements explain.Session.
 type explainedSession struct{ *runner }
 
-func (s explainedSession) EveryShard() []topology.ShardID         { return s.branches.Map.EveryShard() }
+func (s explainedSession) EveryShard() []topology.ShardID { return s.branches.Map.EveryShard() }
+
 func (s explainedSession) AnyShard() topology.ShardID             { return s.branches.Home.AnyShard() }
 func (s explainedSession) ErrorFor(err error) *wire.Error         { return s.fanout.ErrorFor(err) }
 func (s explainedSession) Unbound(t *router.Template) *wire.Error { return errUnbound(t) }

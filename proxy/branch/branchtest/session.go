@@ -133,13 +133,15 @@ func (a above) note(event string) { a.Events = append(a.Events, event) }
 
 func (a above) ClientOf(*branch.Branch) lane.Client { return a }
 func (a above) Entering(b *branch.Branch)           { a.note("Entering " + a.Client.ShardName(b.Shard)) }
-func (a above) Entered(b *branch.Branch)            { a.note("Entered " + a.Client.ShardName(b.Shard)) }
-func (a above) Dropping(b *branch.Branch)           { a.note("Dropping " + a.Client.ShardName(b.Shard)) }
-func (a above) Releasing()                          { a.note("Releasing") }
-func (a above) RolledBackTo(int)                    { a.note("RolledBackTo") }
-func (a above) Ended()                              { a.note("Ended") }
-func (a above) Renumbered(_, _ *topology.Snapshot)  { a.note("Renumbered") }
-func (a above) HasPortal(topology.ShardID) bool     { return false }
+
+func (a above) Entered(b *branch.Branch) { a.note("Entered " + a.Client.ShardName(b.Shard)) }
+
+func (a above) Dropping(b *branch.Branch)          { a.note("Dropping " + a.Client.ShardName(b.Shard)) }
+func (a above) Releasing()                         { a.note("Releasing") }
+func (a above) RolledBackTo(int)                   { a.note("RolledBackTo") }
+func (a above) Ended()                             { a.note("Ended") }
+func (a above) Renumbered(_, _ *topology.Snapshot) { a.note("Renumbered") }
+func (a above) HasPortal(topology.ShardID) bool    { return false }
 
 func (a above) Preparing() error {
 	a.note("Preparing")
