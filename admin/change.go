@@ -164,7 +164,7 @@ func (s *session) refence(ctx context.Context, t *topology.Table) {
 
 // reindex makes the global indexes of a table anew after its rule has changed: entries have the shard key, and a reference table must have none.
 func (s *session) reindex(ctx context.Context, before *topology.Schema, t *topology.Table) {
-	if !t.Fenced || !before.ConstraintsSpanShards() || s.console.cfg.Uniques == nil {
+	if !t.Fenced || s.console.cfg.Uniques == nil {
 		return
 	}
 	if err := s.console.cfg.Uniques.Remake(ctx, before, t); err != nil {

@@ -121,16 +121,16 @@ func (c *Console) showEpoch() [][]any {
 }
 
 func (c *Console) showLevel() [][]any {
-	schema := c.src.Snapshot().Schema
-	return [][]any{{int64(schema.Levels.Needed), int64(topology.KnownLevel), upgradeState(schema), onOrOff(schema.Levels.ByOwners)}}
+	snap := c.src.Snapshot()
+	return [][]any{{int64(snap.Schema.Levels.Needed), int64(topology.KnownLevel), upgradeState(snap), onOrOff(snap.Schema.Levels.ByOwners)}}
 }
 
 // upgradeState says how the feature level of the cluster compares with that of this proxy.
-func upgradeState(schema *topology.Schema) string {
+func upgradeState(snap *topology.Snapshot) string {
 	switch {
-	case schema.Levels.Check() != nil:
+	case snap.Schema.Levels.Check() != nil:
 		return "this proxy is too old"
-	case schema.UpgradeDue():
+	case snap.Schema.Origin != "" && snap.UpgradeDue():
 		return "due"
 	}
 	return "not due"

@@ -39,7 +39,7 @@ func (s *session) createMerged(ctx context.Context, c *command) (_ made, err err
 		return made{}, err
 	}
 	results := make([]made, len(s.links))
-	if s.needsCut(c, before) {
+	if s.needsCut(c) {
 		err = s.createAtCut(ctx, c, results)
 	} else {
 		err = s.createOnAll(c, results)

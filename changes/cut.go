@@ -12,7 +12,6 @@ import (
 	"shardproxy/internal/sleep"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
-	"shardproxy/topology"
 	"shardproxy/wire"
 	"shardproxy/wire/replication"
 )
@@ -37,9 +36,9 @@ const (
 
 // needsCut reports whether the snapshots of a new stream over all shards must be replaced by a cut. It reports false for a command that the shards refuse
 // in the state of the transaction.
-func (s *session) needsCut(c *command, snap *topology.Snapshot) bool {
+func (s *session) needsCut(c *command) bool {
 	status := s.links[0].status
-	return len(s.links) > 1 && snap.Schema.Levels.Installed >= topology.LevelCuts &&
+	return len(s.links) > 1 &&
 		(c.snapshot == replication.UseSnapshot && status == 'T' || c.snapshot == replication.ExportSnapshot && status == 'I')
 }
 

@@ -112,7 +112,7 @@ func (s *session) confineTable(schema *topology.Schema, t *topology.Table, rows 
 		return c, wire.Errorf(wire.CodeFeatureNotSupported, "\"%s\" cannot be read by a connection for changes", t.Name).WithHint("Use an ordinary connection.")
 	case t.FirstOnly() && !s.links[0].first:
 		c.Where = "false"
-	case c.Spread && schema.FencesTables():
+	case c.Spread:
 		c.Where = "coalesce(" + fence.OwnedAtSnapshot(schema.HashSQL(t, rows+"."+topology.Identifier(t.KeyColumn()))) + ", true)"
 	}
 	for _, column := range t.Columns {

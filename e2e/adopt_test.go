@@ -105,6 +105,8 @@ func TestAdopt(t *testing.T) {
 			_ = proxy.Stop()
 		}
 	}()
+	awaitLogin(t, proxy)
+	wantDirectWrites(t, proxied, direct)
 	stopClients := adoptedClients(t, proxied)
 	run(1, with("--yes"), "These sessions do not come from this proxy")
 	run(0, []string{"pause"})
@@ -139,6 +141,7 @@ func TestAdopt(t *testing.T) {
 	stopClients = adoptedClients(t, proxied)
 	run(1, with("--undo"), "shard remove s2", "plain ones again")
 	want = stopClients()
+	wantDirectWrites(t, proxied, direct)
 	if err := proxy.Stop(); err != nil {
 		t.Error(err)
 	}
@@ -147,6 +150,27 @@ func TestAdopt(t *testing.T) {
 	sameRows(direct)
 	if diff := cmp.Diff(dump, dumpSchema(t, old)); diff != "" {
 		t.Errorf("schema (-before +after):\n%s", diff)
+	}
+}
+
+// wantDirectWrites changes the schema through the proxy. Clients must still be able to write, with and without the proxy.
+func wantDirectWrites(t *testing.T, proxied, direct string) {
+	t.Helper()
+	const writes = `INSERT INTO drafts (user_id, track_id) VALUES (7, 8); INSERT INTO remarks VALUES (8); DELETE FROM drafts;
+		UPDATE users SET email = email WHERE id = 7; SELECT touch(7)`
+	for _, step := range [][2]string{
+		{proxied, "CREATE TABLE drafts (id serial PRIMARY KEY, user_id int NOT NULL, track_id int REFERENCES tracks, code text UNIQUE)"},
+		{proxied, "CREATE UNIQUE INDEX CONCURRENTLY ON drafts (track_id)"},
+		{proxied, "CREATE TABLE remarks (track_id int NOT NULL); ALTER TABLE remarks ADD FOREIGN KEY (track_id) REFERENCES tracks ON DELETE CASCADE"},
+		{proxied, "CREATE TABLE saved AS SELECT * FROM likes; CREATE MATERIALIZED VIEW mails AS SELECT email FROM users"},
+		{proxied, "CREATE FUNCTION touch(u int) RETURNS void LANGUAGE sql AS 'UPDATE users SET plan = plan WHERE id = u'"},
+		{direct, writes},
+		{proxied, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM saved; " + writes + "; COMMIT"},
+		{proxied, "DROP FUNCTION touch; DROP MATERIALIZED VIEW mails; DROP TABLE drafts, remarks, saved"},
+	} {
+		if _, err := rowsAt(t.Context(), step[0], step[1]); err != nil {
+			t.Errorf("%s on %s: %v, want no error", step[1], step[0], err)
+		}
 	}
 }
 

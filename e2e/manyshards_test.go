@@ -18,7 +18,9 @@ import (
 
 	"shardproxy/e2e/harness"
 	"shardproxy/internal/pgtest"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
+	"shardproxy/topology/inspect"
 )
 
 const (
@@ -86,10 +88,11 @@ func TestManyShards(t *testing.T) {
 	if got := pooledShards(t, console); len(got) != manyShards {
 		t.Errorf("pools of %d shards after keys of all were read", len(got))
 	}
+	withoutCuts := p.DSN + "&options=-cshardproxy.snapshot%3Dshard" // a cut would borrow a backend on each shard
 	var group errgroup.Group
 	for range 2 { // each takes a quarter of the backends at a time
 		group.Go(func() error {
-			conn, err := pgconn.Connect(t.Context(), p.DSN)
+			conn, err := pgconn.Connect(t.Context(), withoutCuts)
 			if err != nil {
 				return err
 			}
@@ -106,7 +109,7 @@ func TestManyShards(t *testing.T) {
 	}
 	step("2 reads of all shards")
 	for _, mode := range []string{"simple", "prepared"} {
-		out := pgbenchAt(t, p.DSN, "-S", "-n", "-M", mode, "-c", strconv.Itoa(manyClients), "-j", "2", "-t", strconv.Itoa(manyReads))
+		out := pgbenchAt(t, withoutCuts, "-S", "-n", "-M", mode, "-c", strconv.Itoa(manyClients), "-j", "2", "-t", strconv.Itoa(manyReads))
 		if want := fmt.Sprintf("actually processed: %d/%[1]d\nnumber of failed transactions: 0 ", manyReads*manyClients); !strings.Contains(out, want) {
 			t.Errorf("pgbench -S -M %s says\n%s", mode, out)
 		}
@@ -124,7 +127,10 @@ func TestManyShards(t *testing.T) {
 		t.Errorf("%d connections for the proxy's own work, more than %d", service, manyService+manyLooks)
 	}
 
-	// A transaction on all shards borrows its backends.
+	// A cut and a transaction on all shards borrow their backends.
+	if got := firstColumn(first.must(t, "SELECT count(*) FROM pgbench_accounts")); got != strconv.Itoa(manyAccounts) {
+		t.Errorf("the count of accounts = %s, want %d", got, manyAccounts)
+	}
 	first.must(t, "BEGIN")
 	updated := first.must(t, "UPDATE pgbench_accounts SET bid = 2 WHERE aid % 100 = 7")
 	if want := fmt.Sprint("UPDATE ", manyAccounts/100); !strings.Contains(strings.Join(updated.lines, "\n"), want) {
@@ -146,9 +152,11 @@ func manyDatabases(t *testing.T) (servers []*pgtest.Server, shards []harness.Sha
 		}}))
 	}
 	var group errgroup.Group
+	secret := fence.NewSecret()
 	for i, server := range servers {
-		server.Exec(t, "postgres", "CREATE ROLE app LOGIN PASSWORD 'app'; CREATE ROLE service LOGIN PASSWORD 'service'; GRANT pg_read_all_data TO service")
+		server.Exec(t, "postgres", "CREATE ROLE app LOGIN PASSWORD 'app'; CREATE ROLE service LOGIN PASSWORD 'service'; GRANT app TO service")
 		server.Exec(t, "postgres", "CREATE DATABASE shard OWNER app")
+		prepareTemplate(t, server, secret)
 		server.Exec(t, "shard", manyTables)
 		conn := server.Connect(t, "postgres")
 		group.Go(func() error {
@@ -159,6 +167,9 @@ func manyDatabases(t *testing.T) (servers []*pgtest.Server, shards []harness.Sha
 				if _, err := conn.Exec(t.Context(), "CREATE DATABASE "+name+" TEMPLATE shard STRATEGY file_copy"); err != nil {
 					return err
 				}
+				if err := fenceCopy(t.Context(), server, name, n); err != nil {
+					return err
+				}
 			}
 			return nil
 		})
@@ -167,6 +178,37 @@ func manyDatabases(t *testing.T) (servers []*pgtest.Server, shards []harness.Sha
 		t.Fatal(err)
 	}
 	return servers, shards
+}
+
+// prepareTemplate lets a proxy prepare the empty template. It would need minutes for all copies.
+func prepareTemplate(t *testing.T, server *pgtest.Server, secret fence.Secret) {
+	t.Helper()
+	node := harness.Node{Role: "primary", DSN: server.DSNAs("app", "app", "shard")}
+	c := &harness.Cluster{Dev: harness.Dev{Shards: []harness.Shard{{Name: "template", Nodes: []harness.Node{node}}}}}
+	p, err := c.StartProxy(t.Context(), proxyBin, keyTables, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn := server.Connect(t, "shard")
+	defer conn.Close(t.Context())
+	if err := errors.Join(p.AwaitReady(t.Context()), p.Stop(), secret.Store(t.Context(), inspect.Over(conn.PgConn()))); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// fenceCopy gives a copy of the template the fence of shard n.
+func fenceCopy(ctx context.Context, server *pgtest.Server, name string, n int) error {
+	conn, err := pgconn.Connect(ctx, server.DSN(name))
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	query := inspect.Over(conn)
+	if _, err := query(ctx, "DELETE FROM shardproxy.fence_state"); err != nil {
+		return err
+	}
+	accounts := fence.Table{TableName: topology.TableName{Schema: "public", Name: "pgbench_accounts"}, Key: "aid", KeyType: topology.KeyInt}
+	return fence.Install(ctx, query, fence.State{Shard: name, Epoch: 1, Owned: topology.EqualRanges(manyShards)[n : n+1]}, []fence.Table{accounts})
 }
 
 // manyKeys gives the account numbers of each shard.

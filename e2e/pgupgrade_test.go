@@ -56,9 +56,8 @@ func TestPgUpgrade(t *testing.T) {
 		}
 		return fmt.Sprint(rows)
 	}
+	awaitLogin(t, p)
 	s, console := connect(t, p.DSN), connect(t, admin)
-	console.must(t, "FENCE INSTALL")
-	console.must(t, "UNIQUE BUILD")
 	s.must(t, `CREATE TABLE users (id bigint PRIMARY KEY, email text NOT NULL UNIQUE);
 		CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL REFERENCES users);
 		CREATE TABLE likes (user_id bigint, post_id int REFERENCES posts ON DELETE CASCADE, PRIMARY KEY (user_id, post_id))`)

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,7 +14,9 @@ import (
 
 	"shardproxy/e2e/harness"
 	"shardproxy/internal/pgtest"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
+	"shardproxy/topology/inspect"
 )
 
 // bareCluster is a catalog and two shards on one server, which no proxy has seen yet.
@@ -117,7 +120,7 @@ func wantUniqueOverShards(t *testing.T, dsn string) {
 	}
 }
 
-// wantWorkOverShards runs statements that call functions of a feature level, if the shards have that level.
+// wantWorkOverShards runs statements that call functions of a feature level.
 func wantWorkOverShards(t *testing.T, dsn string) {
 	t.Helper()
 	s := connect(t, dsn)
@@ -200,29 +203,21 @@ func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 		c.wantInstalled(t, "t t")
 	})
 
-	t.Run("a catalog from before stays as it is until the commands", func(t *testing.T) {
+	t.Run("fences that claim a level without its functions", func(t *testing.T) {
 		c := initBare(t, pg, ctl, "before")
 		pg.Exec(t, "before", "COMMENT ON TABLE shardproxy.meta IS NULL")
-		p := c.serve(t, 1)
-		connect(t, p.DSN).must(t, membersTable)
-		c.wantInstalled(t, "f f")
-		console(t, p, "", "fence", "install")
-		c.wantInstalled(t, "t f")
-		if out, _ := ctl.run(t, p.DSN, "doctor"); !strings.Contains(out, "an upgrade is due") {
-			t.Errorf("the doctor does not say that an upgrade is due:\n%s", out)
+		for i, db := range c.shards() {
+			query := inspect.Over(pg.Connect(t, db).PgConn())
+			_, err := query(t.Context(), "SET ROLE app; "+membersTable)
+			st := fence.State{Shard: fmt.Sprint("s", i+1), Epoch: 1, Owned: topology.EqualRanges(2)[i : i+1]}
+			claimed := topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel}
+			if err := errors.Join(err, fence.Install(t.Context(), query, st, nil), fence.RaiseLevels(t.Context(), query, claimed)); err != nil {
+				t.Fatal(err)
+			}
 		}
+		p := c.serve(t, 2)
 		wantWorkOverShards(t, p.DSN)
-
-		// The first fences of an earlier version claim a level whose functions the shards lack.
-		claimed := topology.Levels{Needed: topology.LevelWaves, Installed: topology.LevelWaves}
-		for _, db := range c.shards() {
-			pg.Exec(t, db, "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(claimed.Comment()))
-		}
-		p = c.serve(t, 1)
-		wantWorkOverShards(t, p.DSN)
-		console(t, p, "upgrade due", "status")
-		console(t, p, "built", "unique", "build")
-		console(t, p, "upgrade not due", "status")
+		console(t, p, "upgrade not due owners off", "status")
 		wantUniqueOverShards(t, p.DSN)
 	})
 
@@ -238,22 +233,51 @@ func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close(t.Context())
-		if log := c.serve(t, 1).Log(); !strings.Contains(log, "older proxies run") {
-			t.Errorf("the log does not name the older proxy:\n%s", log)
-		}
+		p := c.startWaiting(t, "older proxies run")
 		c.wantInstalled(t, "f f")
+		if err := conn.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		awaitLogin(t, p)
+		c.wantInstalled(t, "t t")
 	})
 
-	t.Run("shards with rows from before their catalog stay as they are", func(t *testing.T) {
+	t.Run("shards with rows from before their catalog wait for the command", func(t *testing.T) {
 		c := initBare(t, pg, ctl, "used")
 		for i, db := range c.shards() {
-			if _, err := rowsAt(t.Context(), pg.DSNAs("app", "app", db), fmt.Sprintf("%s; INSERT INTO members SELECT generate_series(1, %d)", membersTable, i)); err != nil {
-				t.Fatal(err)
-			}
+			owned := topology.AppendInRanges(nil, topology.KeyInt.HashSQL("g"), topology.EqualRanges(2)[i:i+1])
+			pg.Exec(t, db, fmt.Sprintf("SET ROLE app; %s; INSERT INTO members SELECT g FROM generate_series(1, 10) g WHERE %s", membersTable, owned))
 		}
-		if log := c.serve(t, 1).Log(); !strings.Contains(log, "run shardctl fence install") {
-			t.Errorf("the log does not name the next step:\n%s", log)
-		}
+		p := c.startWaiting(t, "tables have rows")
 		c.wantInstalled(t, "f f")
+		console(t, p, "upgrade due", "status")
+		console(t, p, "built", "upgrade")
+		awaitLogin(t, p)
+		wantUniqueOverShards(t, p.DSN)
 	})
+}
+
+// startWaiting starts a proxy that must wait for shardctl upgrade.
+func (c *bareCluster) startWaiting(t *testing.T, because string) *harness.Proxy {
+	t.Helper()
+	p, err := c.start(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := p.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	wantWaiting(t, p, because)
+	return p
+}
+
+// wantWaiting checks that a proxy names the command to its clients, and the reason in its log.
+func wantWaiting(t *testing.T, p *harness.Proxy, because string) {
+	t.Helper()
+	waitFor(t, "the log says "+because, func() bool { return strings.Contains(p.Log(), because) })
+	if _, err := rowsAt(t.Context(), p.DSN, "SELECT 1"); sqlState(err) != "57P03" || !strings.Contains(err.Error(), "run shardctl upgrade") {
+		t.Errorf("a login gives %v, want 57P03 and the command", err)
+	}
 }

@@ -37,7 +37,7 @@ func releases() []release {
 	return []release{
 		{"a923381cff888a532c0097498f80516df1740144", 0, tables[:3]},
 		{"18276ed17da309c23f9fecd36322a352c6be5b31", 0, tables},
-		{"05967fb31f3f4ab2245bc5ab707872d23640cf21", topology.LevelWaves, tables},
+		{"05967fb31f3f4ab2245bc5ab707872d23640cf21", 6, tables},
 	}
 }
 
@@ -83,11 +83,13 @@ func (u *releaseUpgrade) sideBySide(t *testing.T) {
 
 	ctl := &controller{t, u.ctl, c.Proxies[1].Admin}
 	ctl.ok("init", "--catalog", c.Catalog, "--migrate-only")
-	newer := replaceSecondProxy(t, c).DSN
-	u.write(t, older, newer)
+	second := replaceSecondProxy(t, c)
+	newer := second.DSN
 	(&controller{t, filepath.Join(programs, "shardctl"), ctl.dsn}).ok("shards")
 
 	if u.level == topology.KnownLevel {
+		awaitLogin(t, second)
+		u.write(t, older, newer)
 		ctl.ok("upgrade")
 		u.write(t, older, newer)
 		u.run(t, newer, "ALTER TABLE plans ADD CHECK (price >= 0)")
@@ -96,6 +98,8 @@ func (u *releaseUpgrade) sideBySide(t *testing.T) {
 		u.write(t, older, newer)
 		return
 	}
+	wantWaiting(t, second, "older proxies run")
+	u.write(t, older)
 	if _, said, status := ctl.run("upgrade"); status != 1 || !strings.Contains(said, "older proxies still run") {
 		t.Fatalf("upgrade beside an older proxy: status %d, %s; want a refusal", status, said)
 	}
@@ -103,6 +107,7 @@ func (u *releaseUpgrade) sideBySide(t *testing.T) {
 	if rows, err := rowsAt(t.Context(), older, "SELECT * FROM users WHERE id = 1"); sqlState(err) != "57P03" {
 		t.Errorf("after the upgrade, the older proxy answers %v, %v, want 57P03", rows, err)
 	}
+	awaitLogin(t, second)
 	u.write(t, newer)
 }
 
@@ -184,6 +189,5 @@ func replaceSecondProxy(t *testing.T, c *harness.Cluster) *harness.Proxy {
 			t.Error(err)
 		}
 	})
-	awaitLogin(t, p)
 	return p
 }

@@ -93,6 +93,16 @@ func TestUpgrade(t *testing.T) {
 	}
 	want(0, "", "unique", "check")
 
+	// A shard from an older backup serves nobody until the command. The others go on.
+	onShardAsSuper(t, c.Shards[1], topology.Levels{Needed: topology.KnownLevel}.StoreSQL())
+	waitFor(t, "the proxy refuses statements for that shard", func() bool {
+		_, err := rowsAt(t.Context(), c.DSN(), "SELECT count(*) FROM notes")
+		return err != nil && strings.Contains(err.Error(), "run shardctl upgrade (SQLSTATE 57P03)")
+	})
+	s.must(t, "/* shardproxy: shard=s1 */ SELECT count(*) FROM notes")
+	want(0, "", "upgrade")
+	s.must(t, "SELECT count(*) FROM notes")
+
 	// A later version raises the level of one shard: proxies of today stop serving.
 	later := topology.Levels{Needed: topology.KnownLevel + 1, Installed: topology.KnownLevel}
 	onShardAsSuper(t, c.Shards[1], "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(later.Comment()))

@@ -23,10 +23,6 @@ const fewRolesTables = `CREATE TABLE users (id bigint PRIMARY KEY, email text UN
 	CREATE TABLE projects (id bigint PRIMARY KEY, user_id bigint NOT NULL);
 	CREATE TABLE likes (user_id bigint NOT NULL, project_id bigint REFERENCES projects ON DELETE CASCADE ON UPDATE CASCADE);
 	CREATE TABLE pins (user_id bigint NOT NULL, project_id bigint REFERENCES projects);
-	INSERT INTO users SELECT g, g || '@x', g FROM generate_series(1, 12) g;
-	INSERT INTO projects SELECT g, g FROM generate_series(1, 12) g;
-	INSERT INTO likes SELECT g, 1 + g % 4 FROM generate_series(1, 12) g;
-	INSERT INTO pins SELECT g, 5 FROM generate_series(1, 6) g;
 	GRANT INSERT ON users, likes TO adder;
 	GRANT SELECT (id), UPDATE (email) ON users TO renamer;
 	GRANT SELECT, INSERT, DELETE ON users TO lodger;
@@ -36,6 +32,11 @@ const fewRolesTables = `CREATE TABLE users (id bigint PRIMARY KEY, email text UN
 	ALTER TABLE users ENABLE ROW LEVEL SECURITY;
 	CREATE POLICY own ON users TO lodger USING (id >= 1000);
 	CREATE POLICY every ON users TO adder, renamer USING (true)`
+
+const fewRolesRows = `INSERT INTO users SELECT g, g || '@x', g FROM generate_series(1, 12) g;
+	INSERT INTO projects SELECT g, g FROM generate_series(1, 12) g;
+	INSERT INTO likes SELECT g, 1 + g % 4 FROM generate_series(1, 12) g;
+	INSERT INTO pins SELECT g, 5 FROM generate_series(1, 6) g`
 
 // newFewRolesKit is a kit with fewRoles and fences, whose shards have run install as the service user.
 func newFewRolesKit(t *testing.T, install string) *kit {
@@ -118,7 +119,7 @@ func TestOursIsClosed(t *testing.T) {
 	k.upgrade(nil)
 	k.installStreams()
 	boss := k.connectAs("boss")
-	boss.does(fewRolesTables)
+	boss.does(fewRolesTables + ";" + fewRolesRows)
 	boss.does("CREATE MATERIALIZED VIEW mails AS SELECT email FROM users")
 	k.wantClosed()
 	k.wantForgeriesRefused()
@@ -141,7 +142,7 @@ func TestOursIsClosed(t *testing.T) {
 	}
 }
 
-// TestUpgradeClosesOurs: the proxy works on shards of the version without a secret, and Build closes them while sessions are logged in.
+// TestUpgradeClosesOurs: an upgrade closes the objects that the version without a secret has made.
 func TestUpgradeClosesOurs(t *testing.T) {
 	open, err := os.ReadFile("testdata/open_shard.sql")
 	if err != nil {
@@ -149,18 +150,13 @@ func TestUpgradeClosesOurs(t *testing.T) {
 	}
 	k := newFewRolesKit(t, string(open))
 	k.installStreams()
+	k.defineAtLevelZero("boss", fewRolesTables+`; CREATE UNIQUE INDEX ON users (lower(email));
+		CREATE TABLE codes (user_id bigint, code text); CREATE UNIQUE INDEX ON codes (code bpchar_ops)`)
+	k.upgrade(nil)
 	boss := k.connectAs("boss")
-	boss.does(fewRolesTables)
+	boss.does(fewRolesRows + "; INSERT INTO codes VALUES (1, 'a')")
 	boss.does("CREATE MATERIALIZED VIEW mails AS SELECT email FROM users")
-	boss.does("CREATE TABLE codes (user_id bigint, code text); CREATE UNIQUE INDEX ON codes (code bpchar_ops); INSERT INTO codes VALUES (1, 'a')")
-	boss.does("CREATE UNIQUE INDEX CONCURRENTLY ON users (lower(email))")
-	if got := k.ask(0, "SELECT "+fence.HasSecret); got[0] != "f" {
-		t.Fatal("a statement of a client has upgraded the shards, and older proxies cannot work with them")
-	}
-	k.wantFewRightsWork(100)
-	for range 2 {
-		k.buildUniques()
-	}
+	k.buildUniques()
 	boss.does("DROP INDEX users_lower_idx; ALTER INDEX users_rank_key RENAME TO by_rank; REFRESH MATERIALIZED VIEW mails")
 	for user := range 6 {
 		boss.want(fmt.Sprintf("INSERT INTO codes VALUES (%d, 'a%s')", user, strings.Repeat(" ", user)), "E:23505 Z:I")

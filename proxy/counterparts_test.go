@@ -19,10 +19,15 @@ func (k *kit) keysOn() (list []string) {
 	return list
 }
 
+const (
+	postsOfLikes = "CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)" // below level 2, its table of keys takes the name of its entries
+	likesOfPosts = "CREATE TABLE likes (user_id bigint NOT NULL, post_id int NOT NULL REFERENCES posts ON DELETE CASCADE)"
+)
+
 // withLikes makes post n+1 for a user of shard n, and likes: each user likes the own post, and the user of shard 1 also post 1.
 func (k *kit) withLikes(c *client) {
-	c.does("CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)") // below level 2, its table of keys takes the name of its entries
-	c.does("CREATE TABLE likes (user_id bigint NOT NULL, post_id int NOT NULL REFERENCES posts ON DELETE CASCADE)")
+	c.does(postsOfLikes)
+	c.does(likesOfPosts)
 	for shard := range kitShards {
 		c.does(fmt.Sprintf("INSERT INTO posts VALUES (%d, %d)", shard+1, k.keyOn(shard, 0)))
 		c.does(fmt.Sprintf("INSERT INTO likes VALUES (%d, %d)", k.keyOn(shard, 0), shard+1))
@@ -76,8 +81,12 @@ func TestShardsHaveOnlyTheKeysThatTheyNeed(t *testing.T) {
 
 func TestUpgradeMakesKeysLocal(t *testing.T) {
 	k := newLevelZeroKit(t)
-	c := k.connect()
-	k.withLikes(c)
+	k.defineAtLevelZero(k.super, postsOfLikes+";"+likesOfPosts)
+	for shard := range kitShards { // the rows of withLikes
+		k.writef(shard, `INSERT INTO posts VALUES (%d, %d); INSERT INTO likes VALUES (%[2]d, %[1]d);
+			INSERT INTO shardproxy_index."posts/here" VALUES (%[1]d, %[2]d); INSERT INTO shardproxy_index.posts VALUES (1), (2), (3)`, shard+1, k.keyOn(shard, 0))
+	}
+	k.writef(1, "INSERT INTO likes VALUES (%d, 1)", k.keyOn(1, 0))
 	if got, want := k.keysOn(), []string{"1,2,3", "1,2,3", "1,2,3"}; !slices.Equal(got, want) {
 		t.Fatalf("before the upgrade the shards have the keys %q, want %q", got, want)
 	}

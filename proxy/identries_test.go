@@ -11,7 +11,9 @@ import (
 	"testing"
 
 	"shardproxy/operate/upgrade"
+	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
 )
 
 // upgrade does what shardctl upgrade does.
@@ -182,21 +184,16 @@ func TestIDEntriesOfPartitions(t *testing.T) {
 	}
 }
 
-// TestUpgradeGivesIDsEntries upgrades from level 0 while a client writes, and interrupts the first attempt.
+// TestUpgradeGivesIDsEntries upgrades from level 0, and interrupts the first attempt. A client writes during the second.
 func TestUpgradeGivesIDsEntries(t *testing.T) {
 	k := newLevelZeroKit(t)
-	c := k.connect()
-	c.does("CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL)")
-	c.does("INSERT INTO posts (user_id) SELECT generate_series(1, 3000)")
-	c.does("CREATE TABLE twice (id serial PRIMARY KEY, user_id bigint NOT NULL)")
+	k.defineAtLevelZero(k.super, `CREATE TABLE posts (id serial PRIMARY KEY, user_id bigint NOT NULL);
+		CREATE TABLE twice (id serial PRIMARY KEY, user_id bigint NOT NULL); SELECT setval('posts_id_seq', 3000)`)
+	for shard := range kitShards {
+		k.writef(shard, "INSERT INTO posts SELECT g, g FROM generate_series(1, 3000) g WHERE shardproxy.owns(%s)", topology.KeyInt.HashSQL("g"))
+	}
 	for shard := range 2 {
 		k.ask(shard, fmt.Sprintf("SET session_replication_role = replica; INSERT INTO twice VALUES (1, %d); SELECT 1", k.keyOn(shard, 0)))
-	}
-	taken := func(table string) {
-		t.Helper()
-		for shard := range kitShards {
-			c.fails(fmt.Sprintf("INSERT INTO %s VALUES (1, %d)", table, k.keyOn(shard, 0)), "23505")
-		}
 	}
 
 	ctx, interrupt := context.WithCancel(t.Context())
@@ -208,6 +205,24 @@ func TestUpgradeGivesIDsEntries(t *testing.T) {
 		}
 	}); err == nil || k.hasIDEntries("posts") {
 		t.Fatalf("the interrupted upgrade gives %v, want an error and incomplete entries", err)
+	}
+	if k.srv.Level.Refusal() == nil {
+		t.Error("the proxy serves after an interrupted upgrade, want a refusal")
+	}
+
+	// An upgrade also ends if one index fails. Clients work while that index is built later.
+	for shard := range kitShards {
+		if err := fence.RaiseLevels(t.Context(), k.as(k.super, shard), topology.Levels{Installed: topology.KnownLevel}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	u.Changed(t.Context())
+	c := k.connect()
+	taken := func(table string) {
+		t.Helper()
+		for shard := range kitShards {
+			c.fails(fmt.Sprintf("INSERT INTO %s VALUES (1, %d)", table, k.keyOn(shard, 0)), "23505")
+		}
 	}
 	taken("posts")
 
@@ -253,7 +268,7 @@ func TestUpgradeGivesIDsEntries(t *testing.T) {
 
 // TestProcedureThatCommitsKeepsWorking: its tables keep the entries of their ids, whether the procedure or the table comes first.
 func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
-	k := newLevelZeroKit(t)
+	k := newKit(t)
 	c := k.connect()
 	table := func(name string) {
 		c.does("CREATE TABLE " + name + " (id serial PRIMARY KEY, user_id bigint NOT NULL)")
@@ -261,15 +276,12 @@ func TestProcedureThatCommitsKeepsWorking(t *testing.T) {
 	procedure := func(name string) {
 		c.does(fmt.Sprintf("CREATE PROCEDURE renew_%[1]s(u bigint) LANGUAGE plpgsql AS $$ BEGIN DELETE FROM %[1]s WHERE user_id = u; COMMIT; DELETE FROM public.%[1]s WHERE user_id = u; END $$", name))
 	}
-	table("older")
-	procedure("older")
-	k.upgrade(nil)
 	table("newer")
 	procedure("newer")
 	procedure("later")
 	table("later")
 
-	for _, name := range []string{"older", "newer", "later"} {
+	for _, name := range []string{"newer", "later"} {
 		c.does(fmt.Sprintf("INSERT INTO %s (user_id) VALUES (%d)", name, k.keyOn(1, 0)))
 		c.does(fmt.Sprintf("CALL renew_%s(%d)", name, k.keyOn(1, 0)))
 		if n := k.count(1, "SELECT 1 FROM "+name); n != 0 {

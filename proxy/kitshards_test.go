@@ -42,21 +42,21 @@ func newKit(t *testing.T, change ...func(*cluster.Config)) *kit {
 	return startKit(t, pg, change...)
 }
 
-// newUnfencedKit has neither fences nor global indexes. It is only for tests of that mode, and of upgrades.
-func newUnfencedKit(t *testing.T, change ...func(*cluster.Config)) *kit {
+// newUnfencedKit has neither fences nor global indexes. It serves no client before an upgrade.
+func newUnfencedKit(t *testing.T) *kit {
 	t.Helper()
 	pg := emptiedServer(t)
 	for _, db := range shardDatabases() {
 		pg.Exec(t, "postgres", "CREATE DATABASE "+db)
 		pg.Exec(t, db, openSchema+";"+kitSchema+";"+openTables)
 	}
-	return startKit(t, pg, change...)
+	return startKit(t, pg)
 }
 
-// newLevelZeroKit has fences and global indexes at feature level 0. It is only for tests of that level, and of upgrades.
-func newLevelZeroKit(t *testing.T, change ...func(*cluster.Config)) *kit {
+// newLevelZeroKit has fences and global indexes at feature level 0. It serves no client before an upgrade.
+func newLevelZeroKit(t *testing.T) *kit {
 	t.Helper()
-	k := newUnfencedKit(t, change...)
+	k := newUnfencedKit(t)
 	k.fences(k.srv.Snapshot())
 	for shard := range kitShards {
 		if err := globalindex.Install(t.Context(), k.as(k.super, shard)); err != nil {
@@ -67,6 +67,44 @@ func newLevelZeroKit(t *testing.T, change ...func(*cluster.Config)) *kit {
 		t.Fatal(err)
 	}
 	return k
+}
+
+// defineAtLevelZero runs a definition on each shard, and adds what a proxy of level 0 would add:
+// global indexes except for ids, and tables of keys that are the same on all shards.
+func (k *kit) defineAtLevelZero(role, definition string) {
+	k.t.Helper()
+	everywhere := func(sql string) {
+		k.t.Helper()
+		for shard := range kitShards {
+			if _, err := k.as(role, shard)(k.t.Context(), sql); err != nil {
+				k.t.Fatalf("%s: %v", sql, err)
+			}
+		}
+		if err := k.srv.Schema.Reload(k.t.Context()); err != nil {
+			k.t.Fatal(err)
+		}
+	}
+	everywhere(definition)
+	schema, sql := k.srv.Snapshot().Schema, ""
+	for _, x := range globalindex.Lacking(schema) {
+		if _, drawn := x.Table.DrawnBy(x.Unique); !drawn {
+			sql += x.Make(true) + ";" + x.Arm() + ";" + x.Filled() + ";"
+		}
+	}
+	for _, r := range globalindex.Unbound(schema) {
+		owned := func(key string) string {
+			return topology.Literal("shardproxy.owns(" + schema.HashSQL(r.Parent, "p."+key) + ")")
+		}
+		sql += fmt.Sprintf("SELECT shardproxy_index.bind_key('%s', '%s', shardproxy_index.keys_of('%[1]s', '%[2]s', '%s', %s, %s), false);",
+			r.Table.SQL(), r.Key.Name, r.Parent.KeyColumn(), owned(r.Parent.KeyColumn()), owned(topology.EntryKey))
+	}
+	everywhere(sql)
+}
+
+// writef writes rows on one shard, past all triggers.
+func (k *kit) writef(shard int, format string, args ...any) {
+	k.t.Helper()
+	k.pg.Exec(k.t, shardDatabases()[shard], "SET session_replication_role = replica; "+fmt.Sprintf(format, args...))
 }
 
 // What is known of the shared server.
@@ -99,7 +137,6 @@ func prepareShards(t *testing.T, pg *pgtest.Server) {
 	}
 	k := startKit(t, pg)
 	defer k.stop()
-	k.fences(k.srv.Snapshot())
 	u := upgrade.Upgrader{Builder: k.srv.Uniques(), New: true}
 	if _, err := u.Upgrade(t.Context(), false, nil); err != nil {
 		t.Fatalf("Upgrade = %v, want no error", err)

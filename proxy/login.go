@@ -96,8 +96,7 @@ func (s *Server) authenticate(ctx context.Context, conn net.Conn) (_ *wire.Accep
 		shard, startup.Params["database"] = name, s.Config.Database // so that the access rules of the database hold
 	}
 	if !s.isConsole(startup) && !s.AwaitStart(ctx) {
-		return nil, nil, "", s.refuse(conn, wire.Fatalf(wire.CodeCannotConnectNow, "the database system is starting up").
-			WithDetail("No shard has answered yet."))
+		return nil, nil, "", s.refuse(conn, s.startingError())
 	}
 	method, ok := live.Access.Match(startup, conn.RemoteAddr())
 	if !ok {
@@ -123,6 +122,18 @@ func (s *Server) authenticate(ctx context.Context, conn net.Conn) (_ *wire.Accep
 		return nil, nil, "", s.refuse(conn, refusal)
 	}
 	return accepted, user, shard, nil
+}
+
+// startingError is the error for a client that comes before Start has ended.
+func (s *Server) startingError() *wire.Error {
+	detail := "No shard has answered yet."
+	if refusal := s.Level.Refusal(); refusal != nil {
+		if s.Level.Obstacle() != "" {
+			return wire.Fatalf(refusal.Code, "%s", refusal.Message).WithHint("The proxy's log and /readyz say why it does not upgrade the cluster by itself.")
+		}
+		detail = "The shards are getting their fences and global indexes."
+	}
+	return wire.Fatalf(wire.CodeCannotConnectNow, "the database system is starting up").WithDetail("%s", detail)
 }
 
 func secretOf(u *cluster.User) wire.Secret {

@@ -45,10 +45,10 @@ func TestAurora(t *testing.T) {
 	}
 }
 
-// TestServiceUserWithoutCreate commits over two shards where the service user may not make the table of decisions.
-func TestServiceUserWithoutCreate(t *testing.T) {
-	k := newUnfencedKit(t, func(cfg *cluster.Config) { cfg.Service = cfg.Users["plain"] })
-	c := k.connect()
+// TestServiceUserWithoutRights commits over two shards where the service user may not read the secret.
+func TestServiceUserWithoutRights(t *testing.T) {
+	k := newKit(t, func(cfg *cluster.Config) { cfg.Service = cfg.Users["plain"] })
+	c := k.connectAs("plain")
 	c.query("BEGIN")
 	for shard := range 2 {
 		c.want("INSERT INTO t VALUES ("+itoa(k.keyOn(shard, 0))+", 'a')", "C:INSERT 0 1 Z:T")

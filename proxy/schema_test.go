@@ -29,72 +29,62 @@ func (k *kit) schemaDiffers() string {
 
 // TestSchemaFollowsChanges holds that the proxy knows each change of the schema once the client has its answer, though it reads only what has changed.
 func TestSchemaFollowsChanges(t *testing.T) {
-	for name, start := range map[string]func(*testing.T) *kit{
-		"without fences": func(t *testing.T) *kit { return newUnfencedKit(t) },
-		"with fences": func(t *testing.T) *kit {
-			k := newUnfencedKit(t)
-			k.fences(k.srv.Snapshot())
-			if err := k.srv.Schema.Reload(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-			return k
-		},
-		"with global indexes": func(t *testing.T) *kit { return newKit(t) },
+	k := newKit(t)
+	c := k.connectAs("plain")
+	c.query("CREATE TABLE first (user_id bigint)")
+	wholes := k.srv.Schema.Wholes.Load()
+	for _, sql := range []string{
+		"CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE)", "CREATE UNIQUE INDEX ON first (user_id)",
+		"ALTER TABLE u ADD COLUMN more int UNIQUE", "DROP TABLE u",
+		"BEGIN; CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE); " +
+			"CREATE TABLE o (user_id bigint, id int UNIQUE); SELECT FROM u; DROP TABLE u; COMMIT",
 	} {
-		t.Run(name, func(t *testing.T) {
-			k := start(t)
-			c := k.connectAs("plain")
-			c.query("CREATE TABLE first (user_id bigint)")
-			wholes := k.srv.Schema.Wholes.Load()
-			for _, sql := range []string{
-				"CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE)", "CREATE UNIQUE INDEX ON first (user_id)", "ALTER TABLE u ADD COLUMN more int UNIQUE", "DROP TABLE u",
-				"BEGIN; CREATE TABLE u (user_id bigint PRIMARY KEY, code text UNIQUE); CREATE TABLE o (user_id bigint, id int UNIQUE); SELECT FROM u; DROP TABLE u; COMMIT",
-			} {
-				if answer := c.query(sql); strings.Contains(answer, "E:") {
-					t.Errorf("%s: %s, want an answer that has no error", sql, answer)
-				}
-				if n := k.srv.Schema.Wholes.Load(); n != wholes {
-					t.Errorf("%s: the whole schema was read, and only relations have changed", sql)
-					wholes = n
-				}
-				if diff := k.schemaDiffers(); diff != "" {
-					t.Errorf("%s (-shard +proxy):\n%s", sql, diff)
-				}
-			}
-			for _, sql := range []string{
-				"BEGIN; CREATE FUNCTION f() RETURNS int LANGUAGE sql STABLE AS 'SELECT 1'; COMMIT; BEGIN; CREATE TABLE z (id int); COMMIT; CREATE TABLE y (id int)",
-				"CREATE TABLE a (user_id bigint, name text)", "CREATE INDEX ON a (name)", "ALTER TABLE a ADD COLUMN note varchar(5) DEFAULT 'x'",
-				"CREATE VIEW v AS SELECT name FROM a", "ALTER TABLE a RENAME COLUMN name TO title", "CREATE TABLE b AS SELECT 1 AS user_id", "DROP TABLE b",
-				"BEGIN; CREATE TABLE c (id int); SAVEPOINT s; CREATE TABLE d (id int); DROP TABLE a CASCADE; ROLLBACK TO s; ALTER TABLE c ADD note text; COMMIT",
-				"BEGIN ISOLATION LEVEL REPEATABLE READ; ALTER TABLE c DROP COLUMN note; COMMIT", "BEGIN; DROP TABLE c; ROLLBACK", "ALTER TABLE c RENAME TO e", "DROP TABLE a CASCADE",
-			} {
-				if answer := c.query(sql); strings.Contains(answer, "E:") {
-					t.Errorf("%s: %s, want an answer that has no error", sql, answer)
-				}
-				if diff := k.schemaDiffers(); diff != "" {
-					t.Errorf("%s (-shard +proxy):\n%s", sql, diff)
-				}
-			}
-			for i := range kitShards {
-				k.ask(i, "ALTER TABLE e ADD COLUMN more int")
-			}
-			k.srv.SchemaChanged() // as another proxy would tell
-			waitFor(t, "a change by somebody else is read", func() bool { return k.schemaDiffers() == "" })
+		if answer := c.query(sql); strings.Contains(answer, "E:") {
+			t.Errorf("%s: %s, want an answer that has no error", sql, answer)
+		}
+		if n := k.srv.Schema.Wholes.Load(); n != wholes {
+			t.Errorf("%s: the whole schema was read, and only relations have changed", sql)
+			wholes = n
+		}
+		if diff := k.schemaDiffers(); diff != "" {
+			t.Errorf("%s (-shard +proxy):\n%s", sql, diff)
+		}
+	}
+	for _, sql := range []string{
+		"BEGIN; CREATE FUNCTION f() RETURNS int LANGUAGE sql STABLE AS 'SELECT 1'; COMMIT; BEGIN; " +
+			"CREATE TABLE z (id int); COMMIT; CREATE TABLE y (id int)",
+		"CREATE TABLE a (user_id bigint, name text)", "CREATE INDEX ON a (name)", "ALTER TABLE a ADD COLUMN note varchar(5) DEFAULT 'x'",
+		"CREATE VIEW v AS SELECT name FROM a", "ALTER TABLE a RENAME COLUMN name TO title", "CREATE TABLE b AS SELECT 1 AS user_id", "DROP TABLE b",
+		"BEGIN; CREATE TABLE c (id int); SAVEPOINT s; CREATE TABLE d (id int); DROP TABLE a CASCADE; " +
+			"ROLLBACK TO s; ALTER TABLE c ADD note text; COMMIT",
+		"BEGIN ISOLATION LEVEL REPEATABLE READ; ALTER TABLE c DROP COLUMN note; COMMIT",
+		"BEGIN; DROP TABLE c; ROLLBACK", "ALTER TABLE c RENAME TO e", "DROP TABLE a CASCADE",
+	} {
+		if answer := c.query(sql); strings.Contains(answer, "E:") {
+			t.Errorf("%s: %s, want an answer that has no error", sql, answer)
+		}
+		if diff := k.schemaDiffers(); diff != "" {
+			t.Errorf("%s (-shard +proxy):\n%s", sql, diff)
+		}
+	}
+	for i := range kitShards {
+		k.ask(i, "ALTER TABLE e ADD COLUMN more int")
+	}
+	k.srv.SchemaChanged() // as another proxy would tell
+	waitFor(t, "a change by somebody else is read", func() bool { return k.schemaDiffers() == "" })
 
-			var sessions sync.WaitGroup
-			for i := range 4 {
-				c := k.connectAs("plain")
-				sessions.Go(func() {
-					for n := range 5 {
-						c.query(fmt.Sprintf("CREATE TABLE t%d_%d (id int)", i, n))
-						c.query(fmt.Sprintf("ALTER TABLE t%d_%d ADD note text", i, n))
-					}
-				})
-			}
-			sessions.Wait()
-			if diff := k.schemaDiffers(); diff != "" {
-				t.Errorf("several at a time (-shard +proxy):\n%s", diff)
+	var sessions sync.WaitGroup
+	for i := range 4 {
+		c := k.connectAs("plain")
+		sessions.Go(func() {
+			for n := range 5 {
+				c.query(fmt.Sprintf("CREATE TABLE t%d_%d (id int)", i, n))
+				c.query(fmt.Sprintf("ALTER TABLE t%d_%d ADD note text", i, n))
 			}
 		})
+	}
+	sessions.Wait()
+	if diff := k.schemaDiffers(); diff != "" {
+		t.Errorf("several at a time (-shard +proxy):\n%s", diff)
 	}
 }

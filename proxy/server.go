@@ -99,9 +99,14 @@ func (s *Server) Publish(next *topology.Snapshot) {
 // Ready gives the reasons why the server should get no clients, none where it should.
 func (s *Server) Ready() []string {
 	var reasons []string
-	if s.Defaults.Load() == nil && s.Snapshot().Schema.Origin != "" {
-		reasons = append(reasons, "the shards are getting their fences and global indexes")
-	} else if s.Defaults.Load() == nil {
+	starting, refusal := s.Defaults.Load() == nil, s.Level.Refusal()
+	switch obstacle := s.Level.Obstacle(); {
+	case !starting:
+	case obstacle != "":
+		reasons = append(reasons, obstacle)
+	case s.Snapshot().Schema.Origin != "":
+		reasons, refusal = append(reasons, "the shards are getting their fences and global indexes"), nil
+	default:
 		reasons = append(reasons, "no shard has answered yet")
 		for _, n := range s.Nodes() {
 			if n.Refuses != "" {
@@ -112,7 +117,7 @@ func (s *Server) Ready() []string {
 	if s.draining.Load() || s.sessions.Closing() {
 		reasons = append(reasons, "shutting down")
 	}
-	if refusal := s.Level.Refusal(); refusal != nil {
+	if refusal != nil {
 		reasons = append(reasons, refusal.Message)
 	}
 	if e := s.InForce.BehindFences(); e != 0 {

@@ -146,28 +146,24 @@ func TestBlocksNeedNoRoundTrip(t *testing.T) {
 
 // TestBlocksEnd: a block ends with its sequence's version, through a proxy that hears no news of the change.
 func TestBlocksEnd(t *testing.T) {
-	for name, start := range map[string]func(*testing.T, ...func(*cluster.Config)) *kit{"leases": newKit, "older level": newUnfencedKit} {
-		t.Run(name, func(t *testing.T) {
-			k := start(t)
-			const create = "CREATE TABLE b (user_id int, id int GENERATED ALWAYS AS IDENTITY (CACHE 50))"
-			other := k.beside(func(*cluster.Config) {}).connect()
-			other.does(create)
-			c := k.connect()
-			inserts := func(ids ...int) {
-				t.Helper()
-				for _, id := range ids {
-					c.want("INSERT INTO b VALUES (1) RETURNING id", fmt.Sprintf("T D:%d C:INSERT 0 1 Z:I", id))
-				}
-			}
-			inserts(1, 2)
-			other.does("TRUNCATE b RESTART IDENTITY")
-			inserts(1, 2)
-			other.does("ALTER TABLE b ALTER id RESTART 500")
-			inserts(500, 501)
-			other.does("DROP TABLE b; " + create)
-			inserts(1, 2)
-			other.does("ALTER TABLE b ADD v text")
-			inserts(3)
-		})
+	k := newKit(t)
+	const create = "CREATE TABLE b (user_id int, id int GENERATED ALWAYS AS IDENTITY (CACHE 50))"
+	other := k.beside(func(*cluster.Config) {}).connect()
+	other.does(create)
+	c := k.connect()
+	inserts := func(ids ...int) {
+		t.Helper()
+		for _, id := range ids {
+			c.want("INSERT INTO b VALUES (1) RETURNING id", fmt.Sprintf("T D:%d C:INSERT 0 1 Z:I", id))
+		}
 	}
+	inserts(1, 2)
+	other.does("TRUNCATE b RESTART IDENTITY")
+	inserts(1, 2)
+	other.does("ALTER TABLE b ALTER id RESTART 500")
+	inserts(500, 501)
+	other.does("DROP TABLE b; " + create)
+	inserts(1, 2)
+	other.does("ALTER TABLE b ADD v text")
+	inserts(3)
 }

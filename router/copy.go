@@ -26,7 +26,7 @@ func (a *copyReader) copyStmt(s *pg.CopyStmt) {
 			Hint: "Use COPY FROM STDIN or COPY TO STDOUT; psql's \\copy does so.",
 		})
 	}
-	c := &CopyStmt{Layout: copydata.Layout{Key: -1, PlacesNull: a.schema.PlacesNull()}, From: s.IsFrom}
+	c := &CopyStmt{Layout: copydata.Layout{Key: -1}, From: s.IsFrom}
 	if s.Query != nil {
 		a.rows(s.Query)
 		a.copyQuery(s, c)
@@ -155,7 +155,7 @@ func (a *copyReader) copyTable(s *pg.CopyStmt, c *CopyStmt) bool {
 		c.Finder = a.neededFinder(table)
 	}
 	if s.IsFrom && table.Kind.ByKey() && c.Key < 0 {
-		switch shardkey.ByDefault(table, c.PlacesNull) {
+		switch shardkey.ByDefault(table) {
 		case shardkey.NullFails:
 			c.Nowhere = true
 		case shardkey.NullRefused:

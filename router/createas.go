@@ -25,6 +25,9 @@ func (a *definer) createAs(s *pg.CreateTableAsStmt) {
 		a.createTemporaryAs(s)
 		return
 	}
+	if a.schema.Levels.Adopting {
+		return
+	}
 	if s.Query.GetSelectStmt() == nil {
 		a.refuse(&Error{Code: codeNotSupported, Message: "CREATE TABLE AS EXECUTE is not supported", Hint: "Write the query itself."})
 		return
@@ -52,7 +55,7 @@ func (a *definer) createView(s *pg.CreateTableAsStmt) {
 	a.movingTimes()
 	name := quoteName(s.Into.Rel.Relname)
 	switch {
-	case (len(a.sharded) > 0 || a.diverges != "") && a.schema.ComputesViews() && !a.env.Bound && !a.parseOnly && !a.t.State.CallsSetConfig():
+	case (len(a.sharded) > 0 || a.diverges != "") && !a.env.Bound && !a.parseOnly && !a.t.State.CallsSetConfig():
 		if a.planner.ComputeView(s) {
 			a.deferQuery()
 		}
@@ -60,7 +63,7 @@ func (a *definer) createView(s *pg.CreateTableAsStmt) {
 	case len(a.sharded) > 0:
 		a.refuse(&Error{
 			Code: codeNotSupported, Message: name + " would hold other rows on each shard, as " + quoteName(a.sharded[0].table.Name) + " is sharded",
-			Hint: "Run shardctl unique build once. Or create a view, or a table that INSERT … SELECT fills.",
+			Hint: "Create a view, or a table that INSERT … SELECT fills.",
 		})
 	case a.diverges != "":
 		a.refuse(&Error{

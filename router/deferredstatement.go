@@ -46,7 +46,7 @@ func (a *reader) triggering() triggering { return triggering{a} }
 
 // fire reads the triggers of users that a write may fire. set are the columns of an UPDATE, if they are known.
 func (a triggering) fire(table *topology.Table, by topology.TriggerEvents, set ...string) {
-	if !a.schema.DefersTriggers() {
+	if a.schema.Levels.Adopting { // the functions of triggers must go on working for direct sessions
 		return
 	}
 	var list []topology.Trigger
@@ -73,7 +73,7 @@ func (a triggering) fire(table *topology.Table, by topology.TriggerEvents, set .
 // fireBehind reads the triggers of tables that foreign keys change, where rows of table are deleted or some of its columns are set.
 func (a triggering) fireBehind(table *topology.Table, deleted bool, set []string) {
 	of := firing{table: table.TableName, by: strings.Join(set, ",")}
-	if _, done := a.fired[of]; done || !deleted && len(set) == 0 || !a.schema.DefersTriggers() || !a.schema.Fires() {
+	if _, done := a.fired[of]; done || !deleted && len(set) == 0 || !a.schema.Fires() {
 		return
 	}
 	a.fired[of] = true

@@ -43,7 +43,6 @@ func TestDeferredStatements(t *testing.T) {
 	} {
 		snap := testSnapshot(t)
 		schema := snap.Schema
-		schema.Mode |= topology.ModeGlobalIndexes
 		schema.Functions["pg_trigger_depth"] = topology.Function{Volatility: topology.Volatile, Builtin: true}
 		schema.Functions["format"] = topology.Function{Volatility: topology.Immutable, Builtin: true}
 		schema.Functions["f"] = topology.Function{Routines: []topology.Routine{{Schema: "public", Definition: "CREATE FUNCTION public.f()\n RETURNS trigger\n LANGUAGE plpgsql\nAS $function$BEGIN " + c.body + " RETURN NEW; END$function$\n"}}}

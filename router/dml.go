@@ -298,7 +298,7 @@ func (a *reader) mergeInsert(w *pg.MergeWhenClause, sc *scope, table *topology.T
 		}
 	}
 	refused := noKey(table, columns)
-	if refused.Code != codeNotSupported && a.schema.PlacesNull() {
+	if refused.Code != codeNotSupported {
 		refused = &Error{
 			Code: codeNotSupported, Message: "MERGE cannot insert a row without its shard key " + quoteName(table.KeyColumn()),
 			Hint: "Give the key, or use INSERT.",

@@ -133,10 +133,7 @@ func (c *cluster) create(t *testing.T, table *topology.Table) {
 func (c *cluster) fill(t *testing.T, table *topology.Table, i int, rng *rand.Rand) {
 	t.Helper()
 	values := make([]any, len(table.Columns))
-	hash, placed := topology.KeyHash(0), c.snap.Schema.PlacesNull()
-	if placed {
-		hash = topology.NullKey
-	}
+	hash := topology.NullKey
 	for j, col := range table.Columns {
 		small := rng.IntN(8)
 		unique := table.Name == "users" && (j == 0 || j == 1) || table.Name == "countries" && j == 0
@@ -180,7 +177,7 @@ func (c *cluster) fill(t *testing.T, table *topology.Table, i int, rng *rand.Ran
 	sql := "INSERT INTO " + tableSQL(table) + " VALUES (" + strings.Join(marks, ", ") + ")"
 	mustExec(t, c.whole, sql, values...)
 	for i, conn := range c.shards {
-		twice := table.Kind.ByKey() && (values[table.Key] != nil || placed) && isForeign(c.snap, topology.ShardID(i), hash)
+		twice := table.Kind.ByKey() && isForeign(c.snap, topology.ShardID(i), hash)
 		if table.Kind.Replicated() || c.snap.Owner(hash) == topology.ShardID(i) || twice {
 			mustExec(t, conn, sql, values...)
 		}
@@ -240,7 +237,11 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 	var got []string
 	var gotErr error
 	for i, p := range pieces {
-		described, rows, err := answerOf(ctx, c.shards[p.Shard], p.SQL, values)
+		given := values
+		if tpl.Kind == Insert && len(pieces) > 1 {
+			given = subsetOf(values, p.Params)[1:] // without the mode
+		}
+		described, rows, err := answerOf(ctx, c.shards[p.Shard], p.SQL, given)
 		if err == nil && wantErr == nil && !slices.Equal(described, columns) {
 			t.Errorf("%s\n%s\nhas columns %q, want %q", sql, p.SQL, described, columns)
 		}

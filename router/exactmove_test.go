@@ -57,9 +57,7 @@ func (c *cluster) ownedSQL(table *topology.Table, shard topology.ShardID) string
 		topology.KeyText: "hashtextextended(x.%q, 8816678312871386365)",
 		topology.KeyUUID: "uuid_hash_extended(x.%q, 8816678312871386365)",
 	}[table.KeyType]
-	if c.snap.Schema.PlacesNull() {
-		hash = "coalesce(" + hash + ", 0)"
-	}
+	hash = "coalesce(" + hash + ", 0)"
 	var outside []string
 	for _, r := range foreign {
 		outside = append(outside, fmt.Sprintf("%s NOT BETWEEN %d AND %d", fmt.Sprintf(hash, table.KeyColumn()), r.Start.Signed(), (r.End-1).Signed()))

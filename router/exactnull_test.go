@@ -11,7 +11,6 @@ import (
 func nullableSnapshot(t *testing.T, rng *rand.Rand) *topology.Snapshot {
 	t.Helper()
 	schema := testSchema()
-	schema.Mode |= topology.ModeGlobalIndexes
 	for _, table := range schema.Tables {
 		if table.Kind == topology.Sharded && table.Key >= 0 && table.Name != "users" {
 			table.Columns[table.Key].NotNull = false

@@ -271,7 +271,7 @@ func (a *conditionReader) constantFacts(n *pg.Node) map[*node]keySet {
 
 // placesNull reports whether all rows that have NULL in column c are on the shard of topology.NullKey, and a condition on c removes others.
 func (a *conditionReader) placesNull(c reference) bool {
-	if !a.schema.PlacesNull() || !c.removable(a.filtered) || c.nulled || c.node.relation == nil {
+	if !c.removable(a.filtered) || c.nulled || c.node.relation == nil {
 		return false
 	}
 	table := c.node.relation.table

@@ -253,7 +253,7 @@ func (a *insertReader) noValue() (keySource, bool) {
 	if s, ok := a.keyFromSettings(); ok {
 		return a.stored(a.table, s), true
 	}
-	rule := shardkey.ByDefault(a.table, a.schema.PlacesNull())
+	rule := shardkey.ByDefault(a.table)
 	if rule == shardkey.NullRefused {
 		a.refuseDraw(missingKey(a.table))
 	}

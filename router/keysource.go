@@ -62,7 +62,7 @@ type keySource struct {
 
 // stored gives s as the shard key of a new row.
 func (a *reader) stored(table *topology.Table, s keySource) keySource {
-	s.null, s.use = shardkey.NullRuleOf(table, a.schema.PlacesNull()), shardkey.Into(&table.Columns[table.Key])
+	s.null, s.use = shardkey.NullRuleOf(table), shardkey.Into(&table.Columns[table.Key])
 	if s.null == shardkey.NullRefused && a.nullKey == nil {
 		a.nullKey = shardkey.NullError(table)
 	}
@@ -78,7 +78,7 @@ func (a *reader) storedFrom(table *topology.Table, key *node, from output) bool 
 	n, to := from.node, shardkey.Into(&table.Columns[table.Key])
 	switch {
 	case n == nil || n.keyType != table.KeyType || n.relation == nil && n.among[0][0].optional, // routing leaves out the NULLs of an array
-		from.nulled && shardkey.NullRuleOf(table, a.schema.PlacesNull()) == shardkey.NullPlaced:
+		from.nulled && shardkey.NullRuleOf(table) == shardkey.NullPlaced:
 		return false
 	case n.relation == nil: // constants
 		for _, set := range n.among {

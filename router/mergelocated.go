@@ -32,10 +32,11 @@ const (
 )
 
 // mergeLocated plans the query and the MERGE of one row, and adds the key to the join of s.
+// The fence stops the INSERT of a row whose partner has just gone.
 func (a *repartitioner) mergeLocated(f *Repartition, s *pg.MergeStmt, source *pg.SelectStmt) bool {
 	m := a.merging
 	l := &locating{repartitioner: a, s: s, target: cmp.Or(s.Relation.Alias.GetAliasname(), s.Relation.Relname)}
-	if !m.table.Kind.ByKey() || m.source == "" || m.whole(s) || !a.schema.FencesTables() { // the fence stops the INSERT of a row whose partner has just gone
+	if !m.table.Kind.ByKey() || m.source == "" || m.whole(s) {
 		return false
 	}
 	query := l.query(source)

@@ -99,7 +99,7 @@ func owned(t *testing.T, r *Router, snap *topology.Snapshot, env *Env, sql strin
 // marked puts short marks in the place of the conditions on testForeign.
 func marked(got string) string {
 	for _, kt := range []topology.KeyType{topology.KeyInt, topology.KeyText, topology.KeyUUID} {
-		head, tail, _ := strings.Cut(kt.HashSQL("\x00"), "\x00")
+		head, tail, _ := strings.Cut(kt.RowSQL("\x00"), "\x00")
 		condition := string(topology.AppendInRanges(nil, head+"\x00"+tail, testForeign))
 		before, after, _ := strings.Cut(condition, "\x00")
 		for from := strings.Index(got, before); from >= 0; from = strings.Index(got, before) {

@@ -24,16 +24,13 @@ func (a *definer) Policy(v *pg.RangeVar, conditions ...*pg.Node) (changed bool) 
 			continue
 		}
 		stored := transformed(proto.Clone(n).(*pg.Node), w.part)
-		switch {
-		case !w.stays(withoutPolicyValues(stored, nil)):
+		if !w.stays(withoutPolicyValues(stored, nil)) {
 			a.refuse(alone("the policy", "Ask for the caller's rows in a part that does not depend on the row: team_id IN (SELECT my_teams()). Or: "+hintAlone))
-		case a.schema.Levels.Installed < topology.LevelPolicies:
-			a.refuse(alone("the policy", "Run shardctl upgrade."))
-		default:
-			written := around("COALESCE(true, '"+writtenMark+"'::pg_catalog.text IS NULL, $1)", &pg.Node{Node: n.Node})
-			n.Node = pg.MakeBoolExprNode(pg.BoolExprType_AND_EXPR, append(conjuncts(stored), written), 0).Node
-			changed, a.cacheable = true, false
+			continue
 		}
+		written := around("COALESCE(true, '"+writtenMark+"'::pg_catalog.text IS NULL, $1)", &pg.Node{Node: n.Node})
+		n.Node = pg.MakeBoolExprNode(pg.BoolExprType_AND_EXPR, append(conjuncts(stored), written), 0).Node
+		changed, a.cacheable = true, false
 	}
 	return changed
 }

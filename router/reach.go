@@ -103,7 +103,7 @@ func (r *reach) unnamed(defines bool) {
 		return
 	}
 	for _, table := range r.schema.Special() {
-		if len(table.Fires) > 0 && (len(table.ForeignKeys) > 0 || table.Whole != nil || !r.schema.KnowsForeignKeys()) {
+		if len(table.Fires) > 0 && (len(table.ForeignKeys) > 0 || table.Whole != nil) {
 			r.use(table, true)
 		}
 	}

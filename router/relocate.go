@@ -291,7 +291,7 @@ func (r *Relocate) Owner(snap *topology.Snapshot, key []byte, null bool, from to
 	case !null:
 		hash, state = shardkey.HashParam(r.Table.KeyType, key, false, 0, shardkey.Into(&r.Table.Columns[r.Table.Key]))
 	default:
-		switch shardkey.NullRuleOf(r.Table, snap.Schema.PlacesNull()) {
+		switch shardkey.NullRuleOf(r.Table) {
 		case shardkey.NullRefused:
 			return 0, shardkey.NullError(r.Table)
 		case shardkey.NullFails:

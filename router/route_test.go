@@ -292,9 +292,9 @@ func TestPiecesRefused(t *testing.T) {
 	if pieces, err := tpl.Split(snap, args); err == nil || err.Code != "0A000" {
 		t.Errorf("got %v, %v", pieces, err)
 	}
-	tpl, args = templateOf(t, snap, "INSERT INTO loose (user_id) VALUES ($1), (2)")
+	tpl, args = templateOf(t, snap, "INSERT INTO audited (user_id) VALUES ($1), (2)")
 	args.Params = paramList{{nil, false, 0}}
-	if pieces, err := tpl.Split(snap, args); err == nil || err.Code != "23502" {
+	if pieces, err := tpl.Split(snap, args); err == nil || err.Code != "0A000" {
 		t.Errorf("got %v, %v", pieces, err)
 	}
 }

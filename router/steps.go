@@ -50,7 +50,7 @@ type stepper struct {
 	why    *Error // why there are none, nil as long as there are some
 
 	wrote    map[*topology.Table]bool // what earlier steps may have changed
-	wroteAny string                   // why they may have changed any table, "" if they have not
+	wroteAny bool                     // their triggers may have changed any table
 }
 
 // withOf gives the WITH of a statement.
@@ -352,8 +352,8 @@ func shapeOf(n *pg.Node) *pg.SelectStmt {
 // follows proves that a step reads nothing that an earlier one may have changed, and notes what it changes itself.
 func (b *stepper) follows(n *pg.Node) {
 	for _, t := range b.reads(n) {
-		if b.wroteAny != "" {
-			b.refuse("the WITH may change "+quoteName(t.Name)+" by "+b.wroteAny, hintSteps)
+		if b.wroteAny {
+			b.refuse("the WITH may change "+quoteName(t.Name)+" by triggers", hintSteps)
 		} else if b.wrote[t] {
 			b.refuse("it needs "+quoteName(t.Name)+" as it was before its WITH writes", hintSteps)
 		}
@@ -364,7 +364,7 @@ func (b *stepper) follows(n *pg.Node) {
 	}
 	events := fires(n)
 	if fired, known := table.Fired(events); !known || slices.ContainsFunc(fired, func(t topology.Trigger) bool { return !b.setsRowOnly(&t) }) {
-		b.wroteAny = "triggers"
+		b.wroteAny = true
 	}
 	if b.wrote[table] && slices.ContainsFunc(table.Fires, func(t topology.Trigger) bool { return !t.Each && t.Events&events != 0 }) {
 		b.refuse("it writes "+quoteName(table.Name)+" twice, whose trigger FOR EACH STATEMENT must fire once", hintSteps)
@@ -375,9 +375,6 @@ func (b *stepper) follows(n *pg.Node) {
 	}
 	for _, t := range b.schema.Referring([]*topology.Table{table}) {
 		b.wrote[t] = true
-	}
-	if !b.schema.KnowsForeignKeys() {
-		b.wroteAny = "foreign keys"
 	}
 }
 

@@ -63,7 +63,7 @@ func (a *placer) planTry(n *pg.Node) {
 // mayTry reports whether the statement does nothing but read and write rows of tables, which any shard can do.
 func (a *tryPlanner) mayTry() bool {
 	t := a.t
-	return a.schema.Levels.Installed >= topology.LevelFlat && (t.Kind == Keyed || t.Kind == Scatter) && t.DDL == nil && !a.env.Asks && a.rewritable() &&
+	return (t.Kind == Keyed || t.Kind == Scatter) && t.DDL == nil && !a.env.Asks && a.rewritable() &&
 		(len(t.Routing.Indexes()) > 0 || t.Kind == Scatter) && len(a.sharded) > 0 && len(a.copies)+len(a.written)+len(t.Refusal.Unknown)+len(t.Notices) == 0 &&
 		a.visits == "" && a.rowLocks == "" && !t.Traits.First && !t.Traits.Single && !t.Traits.Temporary && !t.State.Changes() && len(t.Effects.Numbers) == 0
 }

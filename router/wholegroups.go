@@ -17,7 +17,7 @@ func (a *reader) keepsApart(r *relation, n *pg.Node, sc *scope) bool {
 }
 
 func (a *reader) showsKey(r *relation, c output) bool {
-	return r.arms == nil && c.node == r.key() && !c.nulled && (r.table.Columns[r.table.Key].NotNull || a.schema.PlacesNull())
+	return r.arms == nil && c.node == r.key() && !c.nulled
 }
 
 // groupsWhole reports whether each group and each window of s has rows with one shard key of r.

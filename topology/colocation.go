@@ -115,7 +115,7 @@ func (s *Schema) ColocationColumn(t *Table) string {
 
 // couldLive is MayColocate without regard to the rules and the placement comment of t.
 func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
-	if !s.ConstraintsSpanShards() || !t.Kind.Replicated() || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
+	if !t.Kind.Replicated() || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
 		!parent.Kind.ByKey() || parent.Problem != "" || parent.Schema == IndexSchema || !f.Cascades || f.Deferrable || len(f.Columns) != 1 {
 		return false
 	}

@@ -262,9 +262,6 @@ func (s *Schema) UnusedKeys() (names []string) {
 // FollowReferenceRows returns the sharded tables whose rows a foreign key changes when rows of a reference table are updated or deleted.
 // concerns must hold for the table or for the reference table. A partitioned table is left out, its partitions are not.
 func (s *Schema) FollowReferenceRows(concerns func(TableName) bool) (tables []*Table) {
-	if !s.ConstraintsSpanShards() {
-		return nil
-	}
 	for _, r := range s.relations {
 		acts := func(a Action) bool {
 			parent := s.ParentOf(&ForeignKey{Parent: a.Parent})

@@ -6,33 +6,21 @@ import (
 )
 
 // Level is a feature level. It counts the changes to what shardproxy keeps on the shards with which an older proxy would answer wrongly.
-// Level 0 is that of the proxies that know no levels. docs/reference/versions.md lists the others.
+// Level 0 is that of the proxies that know no levels.
 type Level int
 
-// KnownLevel is the feature level of this program. To lock older proxies out of something new, raise it by one, and use the new thing only
-// where Schema.Levels allows it.
-const KnownLevel = LevelWaves
-
-// LevelFlat is the level from which everyday statements reach a bounded number of shards: ids have entries, and no table of keys is the same on all shards.
-const LevelFlat Level = 2
-
-// LevelOwners is the level from which Levels.ByOwners may be set: older proxies cannot read a ChosenComment.
-const LevelOwners Level = 3
-
-// LevelCuts is the level from which transactions over several shards are counted on each of them, so that a read can find out whether it sees them whole.
-const LevelCuts Level = 4
-
-// LevelPolicies is the level from which a policy may read the caller's rows on other shards.
-const LevelPolicies Level = 5
-
-// LevelWaves is the level from which a shard may lack schema changes of the journal, and must not serve before it has caught up.
-const LevelWaves Level = 6
+// KnownLevel is the feature level of this program. The program serves no cluster of another level.
+const KnownLevel Level = 6
 
 // Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
 type Levels struct {
 	Needed    Level // proxies of a lower level must not serve
 	Installed Level // of the functions, tables and rights that shardproxy has on the shard
 	ByOwners  bool  // new tables are placed by their owners: see Chooser. It is set for a new cluster, and no upgrade sets it
+
+	// Adopting says that the database is the only shard, and still takes writes past the proxies. It has the functions of its level.
+	// Its tables have neither fences nor global indexes, and schema changes run as the client wrote them.
+	Adopting bool
 }
 
 // LevelsSQL is the expression for the text that ParseLevels reads. The text is a comment, so that one query works on shards of all levels.
@@ -41,7 +29,10 @@ const LevelsSQL = `pg_catalog.obj_description(pg_catalog.to_regclass('shardproxy
 // levelsFormat must never change: proxies of all levels read it. A later level may append to it.
 const levelsFormat = "shardproxy: needs feature level %d, has %d"
 
-const byOwnersSuffix = "; places tables by their owners"
+const (
+	byOwnersSuffix = "; places tables by their owners"
+	adoptingSuffix = "; takes direct writes"
+)
 
 // ParseLevels reads a result of Levels.Comment. Any other text means level 0.
 func ParseLevels(comment string) Levels {
@@ -49,7 +40,7 @@ func ParseLevels(comment string) Levels {
 	if _, err := fmt.Sscanf(comment, levelsFormat, &l.Needed, &l.Installed); err != nil {
 		return Levels{}
 	}
-	l.ByOwners = strings.Contains(comment, byOwnersSuffix)
+	l.ByOwners, l.Adopting = strings.Contains(comment, byOwnersSuffix), strings.Contains(comment, adoptingSuffix)
 	return l
 }
 
@@ -59,11 +50,24 @@ func (l Levels) Comment() string {
 	if l.ByOwners {
 		comment += byOwnersSuffix
 	}
+	if l.Adopting {
+		comment += adoptingSuffix
+	}
 	return comment
+}
+
+// StoreSQL returns the statement that replaces the levels of a shard above level 0.
+func (l Levels) StoreSQL() string {
+	return "COMMENT ON VIEW shardproxy.fence IS " + Literal(l.Comment())
 }
 
 // UpgradeDue reports whether shardctl upgrade of this program has work to do on the shard.
 func (l Levels) UpgradeDue() bool { return l.Installed < KnownLevel }
+
+// UpgradeDue reports whether the cluster needs shardctl upgrade before this program can serve it. It is also true until the schema has been read.
+func (s *Snapshot) UpgradeDue() bool {
+	return s.Schema.Levels.UpgradeDue() || s.Schema.Levels.Adopting && len(s.Shards) > 1
+}
 
 // Check returns a *LevelError if this program is too old for the shard.
 func (l Levels) Check() error {

@@ -72,9 +72,9 @@ func (s *Schema) Fallback(name TableName, columns []Column, reset []string) (key
 }
 
 // MayChoose reports whether the proxy may choose the placement of a table, and store it in a placement comment.
-// It may not if a rule names the table, or if all tables need a rule.
+// It may not if a rule names the table, if all tables need a rule, or if there are no fences yet to store the comment.
 func (s *Schema) MayChoose(name TableName) bool {
-	return s.FencesTables() && !s.Rules.RefuseUnlisted && !s.Rules.Names(name)
+	return !s.Levels.Adopting && !s.Rules.RefuseUnlisted && !s.Rules.Names(name)
 }
 
 // lacksKey reports whether t has the placement comment of a reference table only because the column that the rules name is unfit as a shard key.

@@ -24,7 +24,7 @@ const NullKey KeyHash = 1 << 63
 // If the row is co-located with a row of another table, the SQL takes the hash of that row, which it looks up on the same shard.
 func (s *Schema) HashSQL(t *Table, key string) string {
 	if t.Colocation == nil {
-		return t.KeyType.RowSQL(key, s.PlacesNull())
+		return t.KeyType.RowSQL(key)
 	}
 	return "coalesce(" + s.ParentKeySQL(t, key) + ", '0'::bigint)"
 }
@@ -39,11 +39,8 @@ func (s *Schema) ParentKeySQL(t *Table, key string) string {
 		" AS shardproxy_host ON shardproxy_host." + Identifier(t.Colocation.Column) + " OPERATOR(pg_catalog.=) shardproxy_row.k)"
 }
 
-// RowSQL is HashSQL for the shard key of a row. nulls is Schema.PlacesNull: without it, the hash of a row without a key is NULL.
-func (k KeyType) RowSQL(key string, nulls bool) string {
-	if !nulls {
-		return k.HashSQL(key)
-	}
+// RowSQL is HashSQL for the shard key of a row. A row without a key has the hash NullKey.
+func (k KeyType) RowSQL(key string) string {
 	return "coalesce(" + k.HashSQL(key) + ", '0'::bigint)"
 }
 

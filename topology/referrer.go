@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// From LevelFlat on, a table of keys is Local: it has only the keys to which rows of its own shard refer. Its second table has the counterparts, beside each
+// A table of keys is Local: it has only the keys to which rows of its own shard refer. Its second table has the counterparts, beside each
 // parent. They say where the children of that parent are.
 //
 //	shard of user 1                                        shard of user 2

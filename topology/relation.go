@@ -55,7 +55,7 @@ func (r *Relation) AddPrimary(at int, column string) {
 // placer places relations by the rules, or like their parents.
 type placer struct {
 	rules     KeyRules
-	fenced    bool // see Schema.FencesTables
+	fenced    bool // false for a plain database, where the lack of a fence says nothing about a table
 	relations map[uint32]*Relation
 }
 

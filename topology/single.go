@@ -49,7 +49,7 @@ func (r *KeyRules) Names(t TableName) bool {
 // BecomesSingle reports whether a new table that no rule names gets the placement comment of a single table.
 // The tables of a well-known queue do, unless that queue has tables with another placement already: its statements use them together.
 func (s *Schema) BecomesSingle(name TableName, columns []Column) bool {
-	if !s.FencesTables() || s.Rules.Names(name) {
+	if s.Rules.Names(name) {
 		return false
 	}
 	if s.Rules.Explicit[TableName{name.Schema, EveryTable}] == SingleKey {
@@ -90,7 +90,7 @@ func queueOf(table string) int {
 
 // OnlySingle reports whether a schema is one for single tables, and has no others. Its functions are then trusted to use no rows of other shards.
 func (s *Schema) OnlySingle(schema string) bool {
-	if !s.FencesTables() || !s.Rules.SingleSchema(schema) {
+	if !s.Rules.SingleSchema(schema) {
 		return false
 	}
 	for name, t := range s.Tables {

@@ -148,14 +148,9 @@ func (s *Schema) ChangesEntries(t *Table, event TriggerEvents, columns []string)
 	})
 }
 
-// Keeps reports whether u, an index of t, is to have entries. A Drawn index gets them once older proxies are locked out: these would remove them. Before
-// that, it only keeps those from the time before its uuids got a default.
+// Keeps reports whether u, an index of t, is to have entries.
 func (s *Schema) Keeps(t *Table, u *Unique) bool {
-	if !t.lacksKey(u) {
-		return false
-	}
-	c := t.drawnColumn(u)
-	return c == nil || !t.SparesIDEntries() && (s.Levels.Needed >= LevelFlat || c.Type == oidUUID && s.Entries(t, u) != nil)
+	return t.lacksKey(u) && (t.drawnColumn(u) == nil || !t.SparesIDEntries())
 }
 
 // Holds reports whether u, an index of t, holds over all shards.

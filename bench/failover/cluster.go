@@ -74,6 +74,9 @@ func start(ctx context.Context) (*cluster, error) {
 	if c.proxy, err = harness.Serve(ctx, binary, at, config); err != nil {
 		return c, err
 	}
+	if err := c.proxy.AwaitReady(ctx); err != nil {
+		return c, err
+	}
 	return c, exec(ctx, c.proxy.DSN, "CREATE TABLE counters (user_id bigint PRIMARY KEY, n bigint)")
 }
 

@@ -21,6 +21,9 @@ func repeatDirect(ctx context.Context, e *environment, n int, window time.Durati
 		}
 		defer c.Close()
 		defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+		if _, err := c.query(ctx, "SET shardproxy.epoch = 1"); err != nil { // the fence refuses writes without it
+			return 0, err
+		}
 		clients[i] = c
 	}
 	return medianTime(window, func() error {

@@ -76,11 +76,14 @@ func (p *process) failure() error {
 }
 
 // waitReady returns once a query through address is answered.
-func (p *process) waitReady(ctx context.Context, at endpoint) error {
+func (p *process) waitReady(ctx context.Context, at endpoint) error { return p.await(ctx, at.try) }
+
+// await repeats try until it succeeds, or the process ends.
+func (p *process) await(ctx context.Context, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {
-		err := at.try(ctx)
+		err := try(ctx)
 		if err == nil {
 			return nil
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
@@ -25,6 +26,7 @@ tls_cert = %q
 tls_key = %q
 [admin]
 http = ""
+users = [%q]
 [[auth.rules]]
 address = "127.0.0.0/8"
 method = "trust"
@@ -40,7 +42,7 @@ explicit = ["pgbench_accounts.aid", "pgbench_branches.bid", "pgbench_tellers.tid
 sslmode = "disable"
 [log]
 level = "warn"
-`, port, e.clientsMax, e.certificate, e.certificate, postgres.Superuser, e.poolSize, wholeDatabase)
+`, port, e.clientsMax, e.certificate, e.certificate, postgres.Superuser, postgres.Superuser, e.poolSize, wholeDatabase)
 	for i := range n {
 		database := wholeDatabase
 		if n > 1 {
@@ -50,4 +52,23 @@ level = "warn"
 			i+1, e.server.Host(), e.server.Port(), database)
 	}
 	return b.String()
+}
+
+// upgradeShards gives the shards their fences, as a proxy does not fence shards with rows by itself. One shard needs none: the other targets write to it too.
+func upgradeShards(ctx context.Context, proxy *process, console endpoint) error {
+	console.Database = "shardproxy"
+	var c *client
+	err := proxy.await(ctx, func(ctx context.Context) (err error) {
+		c, err = console.connect(ctx, nil, 4<<10)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if _, err := c.query(ctx, "FENCE INSTALL"); err != nil { // a binary of an earlier release needs this step
+		return err
+	}
+	_, err = c.query(ctx, "UPGRADE")
+	return err
 }

@@ -124,7 +124,13 @@ func (e *environment) start(ctx context.Context, k kind) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := proxy.waitReady(ctx, at); err != nil {
+	if k.shards > 1 {
+		err = upgradeShards(ctx, proxy, at)
+	}
+	if err == nil {
+		err = proxy.waitReady(ctx, at)
+	}
+	if err != nil {
 		proxy.stop()
 		return nil, err
 	}

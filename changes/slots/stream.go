@@ -31,7 +31,6 @@ type Start struct {
 	Settled wal.LSN `json:"settled,omitempty"`
 
 	// Snapshot is that of the consumer's first copy, if it was taken after LSN. The stream leaves out the transactions that it sees.
-	// Proxies below topology.LevelCuts would ignore it.
 	Snapshot *Snapshot `json:"snapshot,omitempty"`
 }
 

@@ -31,7 +31,7 @@ of that name is there already, its topology is left alone; a cluster of another 
 is created: that is for an upgrade.
 
 The first proxy gives the shards their fences and global indexes, before it serves a client. Only if sharded tables have rows
-already, or older proxies run, it leaves that to you: shardctl fence install, then shardctl upgrade.
+already, or older proxies run, it waits until you run shardctl upgrade.
 
 Without [[ranges]] the shards get equal parts of the keys, in their order, or with
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -20,37 +21,80 @@ import (
 )
 
 const (
-	prepareAgain  = time.Second     // pause after a failure that may pass
-	progressEvery = 5 * time.Second // between two lines of the log about a step that takes long
-	devMendTime   = time.Minute     // for a dev cluster that lacks nothing essential. Even a slow machine needs less
+	prepareAgain  = time.Second           // pause after a failure that may pass
+	levelAgain    = 50 * time.Millisecond // between two looks at the schema in force, which ask no server
+	progressEvery = 5 * time.Second       // between two lines of the log about a step that takes long
+	devMendTime   = time.Minute           // for a dev cluster that lacks nothing essential. Even a slow machine needs less
 )
 
-// prepareNew gives a new cluster its fences and global indexes. The proxies do that, and not shardctl init, because the service user must own what is
-// installed. A cluster from before stays as it is.
-func (s *service) prepareNew(ctx context.Context) error {
-	if s.keeper == nil {
-		return nil
+// prepare returns when the cluster has the feature level of this program. It upgrades the cluster where that is safe, and else waits for shardctl upgrade.
+// A new cluster takes the same way: shardctl init cannot prepare it, because the service user must own what is installed.
+func (s *service) prepare(ctx context.Context) error {
+	defer s.server.Level.SetObstacle("")
+	for s.server.Snapshot().UpgradeDue() {
+		if s.elder == nil {
+			tellSystemd("READY=1") // the console works, and systemd must not end a long upgrade
+		}
+		u, obstacle := s.upgrader(), ""
+		err := s.untilPrepared(ctx, func() (err error) {
+			obstacle, err = s.upgradeIfSafe(ctx, u)
+			return err
+		})
+		switch {
+		case err != nil && (u.New || s.elder != nil || ctx.Err() != nil):
+			return err
+		case err != nil: // the operator may need the console to remove the cause
+			s.noteObstacle(err.Error())
+			return s.awaitUpgrade(ctx)
+		case obstacle != "" && s.elder != nil:
+			return fmt.Errorf("the cluster needs shardctl upgrade, so this version cannot take over from a running process: %s", obstacle)
+		case obstacle != "":
+			s.noteObstacle(obstacle)
+			limited, cancel := context.WithTimeout(ctx, prepareAgain)
+			_ = s.awaitUpgrade(limited) // the loop asks again
+			cancel()
+		}
 	}
-	wanted := false
-	return s.untilPrepared(ctx, func() (err error) {
-		if s.server.Snapshot().Schema.Prepared() {
-			return nil
+	return nil
+}
+
+// noteObstacle tells the log, /readyz and clients that the proxy waits for the operator.
+func (s *service) noteObstacle(why string) {
+	if why != s.server.Level.Obstacle() {
+		s.log.Error("this proxy serves no clients until the cluster has its feature level: run shardctl upgrade", "because", why)
+		s.server.Level.SetObstacle(why)
+	}
+}
+
+// upgradeIfSafe upgrades the cluster, or says why the operator must. It sets u.New.
+func (s *service) upgradeIfSafe(ctx context.Context, u *upgrade.Upgrader) (obstacle string, err error) {
+	snap := s.server.Snapshot()
+	if !snap.UpgradeDue() { // another proxy was faster
+		return "", nil
+	}
+	byInit := false
+	if s.keeper != nil {
+		if byInit, err = s.keeper.Catalog().WantsPreparing(ctx); err != nil {
+			return "", err
 		}
-		if !wanted && s.keeper.Trouble() == "" { // a cluster from before must start from its state file while the catalog is away
-			wanted, err = s.keeper.Catalog().WantsPreparing(ctx)
-		}
-		if !wanted {
-			return err
-		}
-		if use, err := s.earlierUse(ctx); err != nil {
-			return err
-		} else if use != "" { // a fence would lock out clients that write to the shards directly, and the feature level would lock out older proxies
-			s.log.Warn("the cluster is in use, so it gets neither fences nor global indexes by itself: run shardctl fence install, then shardctl upgrade",
-				"because", use)
-			return nil
-		}
-		return s.install(ctx, true)
-	})
+	}
+	tables := fence.Tables(snap.Schema)
+	inUse, err := s.anyRows(ctx, snap.Schema, byInit)
+	if err != nil {
+		return "", err
+	}
+	// Clients of a single database may still write to it directly. shardctl adopt makes its catalog without the mark of init.
+	plain := !snap.Schema.HasIndexSchema() && !slices.ContainsFunc(tables, func(t fence.Table) bool { return snap.Schema.Tables[t.TableName].Fenced })
+	adopts := len(snap.Shards) == 1 && (snap.Schema.Levels.Adopting || plain && (inUse || s.keeper != nil && !byInit))
+	if obstacle, err = u.Obstacle(ctx, inUse && !adopts); obstacle != "" || err != nil {
+		return obstacle, err
+	}
+	s.server.Level.SetObstacle("")
+	if adopts {
+		return "", u.BeginAdoption(ctx)
+	}
+	u.New = snap.Schema.Levels.Installed == 0 && !inUse && (byInit || len(tables) == 0)
+	return "", s.install(ctx, u)
 }
 
 // serveDev is serve for a dev cluster. It calls ready only when the shards have their fences and global indexes, and fails if it ends before that.
@@ -63,15 +107,26 @@ func serveDev(ctx context.Context, file string, ready func()) error {
 	return cmp.Or(err, early)
 }
 
-// prepareDev is prepareNew for a dev cluster. It also upgrades a folder of an older version, and adapts the fences to new rules.
+// prepareDev is prepare for a dev cluster, which has no other users. It also adapts the fences to new rules.
 func (s *service) prepareDev(ctx context.Context) error {
-	if !s.server.Snapshot().Schema.Prepared() || s.server.Snapshot().Schema.UpgradeDue() {
-		isNew := fences{s}.isNew(ctx, s.server.Snapshot())
-		return s.untilPrepared(ctx, func() error { return s.install(ctx, isNew) })
+	u := s.upgrader()
+	if snap := s.server.Snapshot(); snap.UpgradeDue() {
+		u.New = snap.Schema.Mode == 0
+		return s.untilPrepared(ctx, func() error { return s.install(ctx, u) })
 	}
 	limited, cancel := context.WithTimeout(ctx, timelimit.Of(devMendTime))
 	defer cancel()
-	if err := s.install(limited, false); err != nil && ctx.Err() == nil {
+	var err error
+	for _, r := range (fences{s}).Install(limited) {
+		for _, p := range r.Problems {
+			s.log.Warn("a fence is not complete", "shard", r.Shard, "problem", p.String(), "hint", p.Hint)
+		}
+		err = cmp.Or(err, r.Err)
+	}
+	if err == nil {
+		err = s.install(limited, u)
+	}
+	if err != nil && ctx.Err() == nil {
 		s.log.Warn("the fences and global indexes could not be checked; shardctl doctor says more", "error", err)
 	}
 	return nil
@@ -100,47 +155,24 @@ func mayPass(err error) bool {
 		return strings.Contains("08 40 53 57", code[:min(2, len(code))]) || code == "55P03" || code == "25006" // 25006: a replica, during a failover
 	}
 	return errors.As(err, new(net.Error)) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
-		errors.Is(err, fence.ErrBusy) || errors.Is(err, errCutover)
+		errors.Is(err, fence.ErrBusy) || errors.Is(err, upgrade.ErrCutover)
 }
 
-// earlierUse returns a sign that the cluster was in use before it was prepared, "" if there is none.
-func (s *service) earlierUse(ctx context.Context) (string, error) {
-	err := s.upgrader().Proxies.RefuseOlder(ctx)
-	if older, ok := errors.AsType[*upgrade.OlderProxiesError](err); ok {
-		return "older proxies run: " + strings.Join(older.Names, "; "), nil
-	} else if err != nil {
-		return "", err
-	}
-	for _, t := range s.server.Snapshot().Schema.Tables {
-		if t.Kind != topology.Sharded {
+// anyRows reports whether a table has rows. With onlySharded, the rows of other tables count as a part of the schema of a new cluster.
+func (s *service) anyRows(ctx context.Context, schema *topology.Schema, onlySharded bool) (bool, error) {
+	for _, t := range schema.Tables {
+		if !t.Placed() || onlySharded && t.Kind != topology.Sharded {
 			continue
 		}
 		if found, err := s.server.HasRows(ctx, t); found || err != nil {
-			return "table " + t.String() + " has rows", err
+			return found, err
 		}
 	}
-	return "", nil
+	return false, nil
 }
 
-// install does what shardctl fence install and shardctl upgrade do. It goes on where an earlier call has failed, and several proxies may run it at once.
-func (s *service) install(ctx context.Context, isNew bool) error {
-	f, u := fences{s}, s.upgrader()
-	u.New = isNew
-	if f.isNew(ctx, s.server.Snapshot()) {
-		u.LeaseTime = 0 // no proxy can have a lease yet
-	}
-	err := s.withProgress(ctx, "installing the fences", func() (failed error) {
-		for _, r := range f.installAll(ctx) {
-			for _, p := range r.Problems {
-				s.log.Warn("a fence is not complete", "shard", r.Shard, "problem", p.String(), "hint", p.Hint)
-			}
-			failed = cmp.Or(failed, r.Err)
-		}
-		return failed
-	})
-	if err != nil {
-		return err
-	}
+// install does what shardctl upgrade does. It goes on where an earlier call has failed, and several proxies may run it at once.
+func (s *service) install(ctx context.Context, u *upgrade.Upgrader) error {
 	return s.withProgress(ctx, "building the global indexes", func() error {
 		results, err := u.Upgrade(ctx, false, func(step string) { s.log.Info("building the global indexes", "step", step) })
 		for _, r := range results {

@@ -50,7 +50,7 @@ func newServeCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			replace := make(chan os.Signal, 1)
 			signal.Notify(replace, syscall.SIGUSR2)
-			return serve(cmd.Context(), file, replace, (*service).prepareNew, func() {})
+			return serve(cmd.Context(), file, replace, (*service).prepare, func() {})
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "", "configuration file (TOML)")
@@ -350,11 +350,11 @@ func (s *service) serveClients(ctx context.Context, g *errgroup.Group) {
 		s.log.Info("metrics and health", "address", s.web.Addr().String())
 		run(func(ctx context.Context) error { return h.Serve(ctx, s.web) })
 	}
-	run(s.whileRecent(s.streams.Run))
+	run(s.whileCurrent(s.streams.Run))
 	if s.keeper != nil {
-		run(s.whileRecent(s.coordinator.Run))
-		run(s.whileRecent(s.joiner.Watch))
-		run(s.whileRecent(s.mendAfterFailovers))
+		run(s.whileCurrent(s.coordinator.Run))
+		run(s.whileCurrent(s.joiner.Watch))
+		run(s.whileCurrent(s.mendAfterFailovers))
 	}
 	if s.gossip != nil {
 		run(s.gossip.Run)

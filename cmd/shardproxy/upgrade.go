@@ -3,13 +3,14 @@ package main
 import (
 	"context"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/operate/upgrade"
 	"shardproxy/topology"
 )
 
 // upgrader returns the Upgrader of the cluster.
 func (s *service) upgrader() *upgrade.Upgrader {
-	u := &upgrade.Upgrader{Builder: s.server.Uniques(), LeaseTime: topology.LeaseTime}
+	u := &upgrade.Upgrader{Builder: s.server.Uniques(), LeaseTime: topology.LeaseTime, FileMap: s.keeper == nil}
 	if s.gossip != nil {
 		u.Proxies.Peers = s.gossip.Peers
 	}
@@ -19,8 +20,9 @@ func (s *service) upgrader() *upgrade.Upgrader {
 	return u
 }
 
-// whileRecent returns run, which then also ends when the cluster needs a newer proxy. Such a proxy must leave the work on the shards to others.
-func (s *service) whileRecent(run func(context.Context) error) func(context.Context) error {
+// whileCurrent returns run, which then waits until the cluster has the level of this proxy, and ends when the cluster needs a newer proxy.
+// A proxy of another level must leave the work on the shards to others.
+func (s *service) whileCurrent(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -31,6 +33,19 @@ func (s *service) whileRecent(run func(context.Context) error) func(context.Cont
 			case <-ctx.Done():
 			}
 		}()
+		if err := s.awaitUpgrade(ctx); err != nil {
+			return err
+		}
 		return run(ctx)
 	}
+}
+
+// awaitUpgrade returns when the schema in force has the level of this proxy, or with the error of ctx.
+func (s *service) awaitUpgrade(ctx context.Context) error {
+	for s.server.Snapshot().UpgradeDue() {
+		if err := sleep.For(ctx, levelAgain); err != nil {
+			return err
+		}
+	}
+	return nil
 }

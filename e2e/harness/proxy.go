@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Proxy is a process of `shardproxy serve` before the shards of a cluster.
@@ -117,4 +119,12 @@ func serve(ctx context.Context, dir, binary, config string, addresses ...string)
 		return nil, errors.Join(err, p.Stop())
 	}
 	return p, nil
+}
+
+// AwaitReady returns when the proxy serves clients. The first proxy of a cluster prepares the shards before that.
+func (p *Proxy) AwaitReady(ctx context.Context) error {
+	return p.await(ctx, startPatience, func() bool {
+		conn, err := pgconn.Connect(ctx, p.DSN)
+		return err == nil && conn.Close(ctx) == nil
+	})
 }

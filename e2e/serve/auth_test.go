@@ -152,7 +152,7 @@ query_password = "service"
 `)
 	exec := func(sql string) {
 		t.Helper()
-		onServer(t, "s1", sql)
+		onServer(t, "s1", "SET shardproxy.epoch = 1; "+sql)
 	}
 	exec("INSERT INTO logins VALUES ('dynamic', 'dynamic'), ('vague', NULL), ('o''brien', 'x')")
 	connect(t, p.dsn("dynamic")).expect(t, "SELECT current_user", "dynamic")

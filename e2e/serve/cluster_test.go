@@ -87,6 +87,7 @@ unlisted = "refuse"
 // TestRanges gives the halves of the ring to the shards in another order.
 func TestRanges(t *testing.T) {
 	t.Parallel()
+	shards, _ := databases(t, "ranges")
 	p := start(t, `
 [[ranges]]
 start = "0000000000000000"
@@ -99,8 +100,9 @@ shard = "s1"
 [[ranges]]
 start = "0xc000000000000000"
 shard = "s2"
-`)
+`+shards)
 	c := connect(t, p.dsn("app"))
+	c.must(t, "CREATE TABLE items (user_id bigint PRIMARY KEY, n int)")
 	seen := map[string]bool{}
 	for n := range 8 {
 		key := keyOn(n%2, 100+n)
@@ -110,7 +112,7 @@ shard = "s2"
 		}
 		seen[owner] = true
 		c.must(t, insert(key, n))
-		if got := onServer(t, owner, countOf(key)); got != "1" {
+		if got := onServer(t, "ranges_"+owner[1:], countOf(key)); got != "1" {
 			t.Errorf("key %d is not on %s", key, owner)
 		}
 	}
@@ -152,7 +154,7 @@ func TestLog(t *testing.T) {
 			c.refuses(t, "SELECT '"+secret+"'::int", "22P02", "")
 			c.refuses(t, "SELEC '"+secret+"'", "42601", "")
 			c.refuses(t, "SELECT * FROM nowhere WHERE x = '"+secret+"'", "42P01", "")
-			c.refuses(t, "CREATE MATERIALIZED VIEW t AS SELECT * FROM items WHERE n = length('"+secret+"')", "0A000", "")
+			c.refuses(t, "CREATE RULE r AS ON INSERT TO items DO ALSO SELECT '"+secret+"'", "0A000", "")
 			cannotConnect(t, p.dsn("owner:"+secret+"x"), "28P01", "")
 			connect(t, p.dsn("lost:x")).refuses(t, "SELECT 1", "28P01", "")
 			pid := c.must(t, "BEGIN;"+at("s1", whoAmI))

@@ -42,6 +42,7 @@ var roles = []string{"app", "secure", "certified", "plain", "clear", "owner", "s
 // rows is in both shards: items is sharded, plans a reference table.
 const rows = `
 GRANT ALL ON SCHEMA public TO PUBLIC;
+SET ROLE app;
 CREATE TABLE items (user_id bigint PRIMARY KEY, n int);
 CREATE TABLE plans (id int PRIMARY KEY, name text);
 CREATE TABLE logins (name text PRIMARY KEY, secret text);
@@ -117,13 +118,30 @@ func fillServer(ctx context.Context) error {
 		statements = append(statements, fmt.Sprintf("CREATE ROLE %s LOGIN PASSWORD '%[1]s'", role))
 	}
 	statements = append(statements, "SET password_encryption = md5; CREATE ROLE md5role LOGIN PASSWORD 'md5role'",
-		"CREATE DATABASE s1 OWNER app", "CREATE DATABASE s2 OWNER app")
+		"GRANT app TO service", "CREATE DATABASE s1 OWNER app", "CREATE DATABASE s2 OWNER app")
 	for _, sql := range statements {
 		if err := execute(ctx, "postgres", sql); err != nil {
 			return err
 		}
 	}
-	return errors.Join(execute(ctx, "s1", rows), execute(ctx, "s2", rows))
+	if err := errors.Join(execute(ctx, "s1", rows), execute(ctx, "s2", rows)); err != nil {
+		return err
+	}
+	return prepareShards(ctx)
+}
+
+// prepareShards lets a first proxy give s1 and s2 their fences and global indexes. Some tests use only one of them, or a service user without rights.
+func prepareShards(ctx context.Context) error {
+	addresses, err := harness.FreeAddresses()
+	if err != nil {
+		return err
+	}
+	p, err := harness.Serve(ctx, proxyBin, addresses, "[[users]]\nname = \"app\"\nsecret = \"app\"\n"+
+		shard("s1", "127.0.0.1", server.Port(), "s1")+shard("s2", "127.0.0.1", server.Port(), "s2"))
+	if err != nil {
+		return err
+	}
+	return errors.Join(p.AwaitReady(ctx), p.Stop())
 }
 
 // execute runs sql as the superuser on the server itself.

@@ -58,5 +58,5 @@ func TestNodeUnixSocket(t *testing.T) {
 	t.Parallel()
 	p := start(t, "[server_tls]\nsslmode = \"verify-full\"\nroot_cert = \"system\"\n"+
 		shard("s1", sockets, server.Port(), "s1")+shard("s2", sockets, server.Port(), "s2"))
-	connect(t, p.dsn("app")).expect(t, at("s2", "SELECT current_database(), inet_server_addr()"), "s2 ")
+	connect(t, p.dsn("app")).expect(t, at("s2", "SELECT (SELECT shard FROM shardproxy.fence), inet_server_addr()"), "s2 ")
 }

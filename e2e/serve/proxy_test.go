@@ -170,7 +170,7 @@ func start(t *testing.T, settings string) *proxy {
 
 func (p *proxy) waitReady(t *testing.T) {
 	t.Helper()
-	waitFor(t, "/readyz is content", func() bool {
+	waitAtMost(t, 10*patience, "/readyz is content", func() bool { // new shards get their functions first
 		status, _ := p.get(t, "/readyz")
 		return status == http.StatusOK
 	})

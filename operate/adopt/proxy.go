@@ -81,7 +81,7 @@ func (a *Adoption) awaitClients(ctx context.Context) (waits bool, err error) {
 		fmt.Fprintf(a.Out, "    export SHARDCTL_DSN=%s\n\n%s\n", a.shownProxyDSN(), point)
 		return true, nil
 	}
-	if rows, err := a.query(ctx, "SELECT "+fenceActs); err != nil || rows[0][0] == "t" || a.ClientsMoved {
+	if acts, err := a.fenceActs(ctx); err != nil || acts || a.ClientsMoved {
 		return false, err
 	}
 	direct, err := a.directClients(ctx)

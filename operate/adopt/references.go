@@ -27,10 +27,7 @@ func (a *Adoption) bindReferences(ctx context.Context) error {
 			return fmt.Errorf("foreign key %s of %v: %w", r.Key.Name, r.Table.TableName, err)
 		}
 	}
-	if err := a.step("All tables have the fences of their places", "fence", "install"); err != nil {
-		return err
-	}
-	return a.step("Each shard keeps only the keys that its rows refer to", "unique", "build")
+	return a.step("All tables have the fences of their places", "fence", "install")
 }
 
 func (a *Adoption) bind(ctx context.Context, schema *topology.Schema, r *globalindex.Reference) error {
@@ -44,10 +41,15 @@ func (a *Adoption) bind(ctx context.Context, schema *topology.Schema, r *globali
 	if err := a.changeHeld(ctx, above, r.MakeKeys()); err != nil { // from now on, a parent that is deleted takes its key along
 		return err
 	}
+	keys, err := a.query(ctx, r.MakeKeys()) // the table exists now, so this only gives its name
+	if err != nil {
+		return err
+	}
+	referrer := globalindex.WithTrigger(topology.Referrer{Table: r.Table, Key: r.Key, Keys: keys[0][0]}, r.Tag)
 	err = patiently(ctx, func() error {
 		_, err := a.query(ctx, "SET lock_timeout = '"+lockTime+"'; SET shardproxy.epoch = "+anyEpoch)
 		if err == nil {
-			_, err = a.query(ctx, collectKeys(r, constraint, "COMMIT;"))
+			_, err = a.query(ctx, collectKeys(&referrer, "COMMIT;"))
 		}
 		return err
 	})
@@ -61,7 +63,7 @@ func (a *Adoption) bind(ctx context.Context, schema *topology.Schema, r *globali
 		}
 	}
 	bind := hidingComment(r.Table.TableName, r.Key.Name, r.Bind(valid[0][0] != "t"))
-	return a.changeHeld(ctx, tables, append([]string{collectKeys(r, constraint, ""), bind}, deferNamesakes(schema, r)...)...)
+	return a.changeHeld(ctx, tables, append([]string{collectKeys(&referrer, ""), bind, globalindex.ArmReferrer(&referrer)}, deferNamesakes(schema, r)...)...)
 }
 
 // anyEpoch passes each fence. With one shard, no map can be outdated.
@@ -81,20 +83,29 @@ func ancestors(schema *topology.Schema, t *topology.Table) (names []topology.Tab
 	return names
 }
 
-// collectKeys returns the SQL that adds the keys to which rows refer to the table of keys.
+// collectKeys returns the SQL that adds the missing keys and counterparts for the rows of a foreign key.
 // It runs the SQL in between after each 2,000 keys, whose parents are locked until a COMMIT.
-func collectKeys(r *globalindex.Reference, constraint, between string) string {
+func collectKeys(r *topology.Referrer, between string) string {
+	keys, here := globalindex.Function(r.Keys), globalindex.Function(r.Keys+topology.HereSuffix)
 	return "DO " + topology.Literal(fmt.Sprintf(`DECLARE
-		keys text := (%s);
-		missing text[];
-		some_keys text[];
+		columns text := (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = %[1]s::regclass AND attnum > 0);
+		reference text;
+		key text;
+		n bigint := 0;
 	BEGIN
-		EXECUTE shardproxy_index.missing_sql((SELECT x %s), pg_catalog.format('shardproxy_index.%%I', keys)::pg_catalog.regclass, %s) INTO missing;
-		FOR some_keys IN SELECT pg_catalog.array_agg(u.k) FROM pg_catalog.unnest(missing) WITH ORDINALITY u(k, n) GROUP BY u.n / 2000 LOOP
-			EXECUTE pg_catalog.format('SELECT shardproxy_index.%%I(''{}''::text[], ARRAY(SELECT shardproxy_index.%%I($1)))', keys, keys || %s) USING some_keys;
-			%s
+		FOR reference IN EXECUTE format('%%s EXCEPT SELECT ROW(shardproxy_tag, shardproxy_child, false, %%s)::text FROM %%s NATURAL JOIN %%s',
+			%[3]s, columns, %[1]s, %[2]s)
+		LOOP
+			key := regexp_replace(reference, '^([^,]*,){3}', '(');
+			IF %[5]s(key, %[6]d, split_part(reference, ',', 2)::bigint) THEN
+				PERFORM %[4]s(key);
+			END IF;
+			n := n + 1;
+			IF n %% 2000 = 0 THEN
+				%[7]s
+			END IF;
 		END LOOP;
-	END`, r.MakeKeys(), constraint, topology.Literal(r.Table.SQL()), topology.Literal(topology.HereSuffix), between))
+	END`, topology.Literal(keys), topology.Literal(here), globalindex.ReferencesQuery(r), keys, here, r.Tag, between))
 }
 
 // deferNamesakes returns the SQL that makes the other foreign keys of that name deferrable, because SET CONSTRAINTS means all constraints of a name.

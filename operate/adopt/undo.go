@@ -17,8 +17,11 @@ import (
 // Our triggers on the tables of users are dropped with their functions.
 var ownSchemas = []string{advice.StandInSchema, topology.PlaceSchema, topology.CatalogSchema, topology.IndexSchema}
 
-// fenceActs is the condition that the database refuses writes past the proxies.
-const fenceActs = "to_regproc('shardproxy.refuse_stale') IS NOT NULL"
+// fenceActs reports whether the database refuses writes past the proxies.
+func (a *Adoption) fenceActs(ctx context.Context) (bool, error) {
+	rows, err := a.query(ctx, "SELECT to_regproc('shardproxy.refuse_stale') IS NOT NULL, "+topology.LevelsSQL)
+	return err == nil && rows[0][0] == "t" && !topology.ParseLevels(rows[0][1]).Adopting, err
+}
 
 // Undo takes the steps that are missing on the way back to one plain server.
 func (a *Adoption) Undo(ctx context.Context) error {
@@ -26,7 +29,7 @@ func (a *Adoption) Undo(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	rows, err := a.query(ctx, "SELECT to_regnamespace('shardproxy') IS NOT NULL, to_regnamespace('"+topology.IndexSchema+"') IS NOT NULL OR "+fenceActs)
+	rows, err := a.query(ctx, "SELECT to_regnamespace('shardproxy') IS NOT NULL")
 	switch {
 	case err != nil:
 		return err
@@ -42,7 +45,9 @@ func (a *Adoption) Undo(ctx context.Context) error {
 	if err := a.endHolds(ctx); err != nil {
 		return err
 	}
-	if rows[0][1] == "t" {
+	if acts, err := a.fenceActs(ctx); err != nil {
+		return err
+	} else if acts {
 		if err := a.strip(ctx); err != nil {
 			return err
 		}
@@ -121,7 +126,12 @@ func (a *Adoption) strip(ctx context.Context) error {
 			}
 		}
 	}
-	return a.changeHeld(ctx, tables, append(statements, dropOwn())...)
+	statements = append(statements, dropOwn())
+	if levels := schema.Levels; !levels.UpgradeDue() { // the proxies go on serving, and call the functions
+		levels.Adopting, levels.ByOwners = true, false
+		statements = append(statements, globalindex.FunctionsSQL(), levels.StoreSQL())
+	}
+	return a.changeHeld(ctx, tables, statements...)
 }
 
 // dropOwn returns the SQL that drops ownSchemas and the triggers of the fence. It fails if CASCADE would take a view or function of the application along.
@@ -154,7 +164,7 @@ func (a *Adoption) dropRest(ctx context.Context) error {
 			a.first())
 		return ErrYourTurn
 	}
-	if err := a.change(ctx, "DROP SCHEMA IF EXISTS shardproxy CASCADE"); err != nil {
+	if err := a.change(ctx, dropOwn(), "DROP SCHEMA IF EXISTS shardproxy CASCADE"); err != nil {
 		return err
 	}
 	if a.Catalog != "" {

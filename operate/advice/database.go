@@ -66,7 +66,7 @@ func Read(ctx context.Context, query inspect.Query) (*Database, error) {
 // ReadCluster is Read for a cluster. described comes from Schema.Description, and query runs on a session of a proxy. shards has the names of the shards that
 // own keys; the sizes on the first one stand for all.
 func ReadCluster(ctx context.Context, described topology.Description, shards []string, query inspect.Query) (*Database, error) {
-	if !described.Mode.Has(topology.ModeFull) || described.Levels.Installed < topology.LevelFlat {
+	if !described.Mode.Has(topology.ModeFull) || described.Levels.UpgradeDue() {
 		return nil, errors.New("the cluster lacks fences or global indexes: run shardctl upgrade first")
 	}
 	d := &Database{query: query, shards: len(shards), onShard: "/* shardproxy: shard=" + shards[0] + " */ "}

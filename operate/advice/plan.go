@@ -72,7 +72,7 @@ func (d *Database) propose(c Choice, earlier topology.KeyRules) (*Plan, error) {
 	if err := p.followOwner(); err != nil {
 		return nil, err
 	}
-	empty := &topology.Schema{Mode: topology.ModeFences, Rules: p.rules}
+	empty := &topology.Schema{Rules: p.rules}
 	for _, t := range p.Tables() {
 		switch place, chosen := c.Places[t.TableName]; {
 		case chosen:
@@ -286,7 +286,7 @@ func (p *Plan) ready(wishes map[*topology.Table]topology.Placement) []*topology.
 
 // unfit reports whether the column that the general rules name cannot be the shard key of t.
 func (p *Plan) unfit(t *topology.Table) bool {
-	general := &topology.Schema{Mode: topology.ModeFences, Rules: topology.KeyRules{Columns: p.rules.Columns, Named: p.rules.Named}}
+	general := &topology.Schema{Rules: topology.KeyRules{Columns: p.rules.Columns, Named: p.rules.Named}}
 	_, unfit := general.Fallback(t.TableName, t.Columns, resetColumns(t))
 	return unfit
 }

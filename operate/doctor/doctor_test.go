@@ -16,6 +16,7 @@ import (
 	"shardproxy/internal/pgtest"
 	"shardproxy/internal/postgres"
 	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/gossip"
 	"shardproxy/topology/inspect"
@@ -60,7 +61,12 @@ func newClinic(t *testing.T, shards int) *clinic {
 	}
 	newest := topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel}
 	for shard := range topology.ShardID(shards) {
-		if err := c.onShard(t.Context(), shard, func(query inspect.Query) error { return fence.RaiseLevels(t.Context(), query, newest) }); err != nil {
+		if err := c.onShard(t.Context(), shard, func(query inspect.Query) error {
+			st := fence.StateOf(c.snap, shard)
+			st.PlacesNull = true
+			ctx := t.Context()
+			return errors.Join(fence.Install(ctx, query, st, nil), globalindex.Install(ctx, query), fence.RaiseLevels(ctx, query, newest))
+		}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -331,7 +337,8 @@ func TestTables(t *testing.T) {
 		"tables warning [public.orders] unique index by_lower lacks the shard key user_id: each shard keeps it for its own rows only",
 		"tables warning [public.orders] unique index orders_code_key lacks the shard key user_id: each shard keeps it for its own rows only",
 		"tables warning [public.orders] unique index orders_code_user_id_key lacks the shard key user_id: each shard keeps it for its own rows only",
-		"tables warning [public.orders] unique index orders_pkey lacks the shard key user_id: each shard keeps it for its own rows only",
+		"tables warning [public.orders] the ids in orders_pkey have no global index yet: statements by id ask all shards",
+		"tables warning [public.parts_1] unique index parts_1_at_idx lacks the shard key user_id: each shard keeps it for its own rows only",
 	}
 	if diff := cmp.Diff(want, tables); diff != "" {
 		t.Errorf("Examine: tables (-want +got):\n%s", diff)

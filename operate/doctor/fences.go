@@ -42,7 +42,7 @@ func (x *examination) judgeFences(results []fence.Result) {
 	}
 	if fenced == 0 && bare > 0 {
 		x.notes.add(checkFences, Warning, "", "no shard has a fence: a proxy that hears of no changes can write where others do not look",
-			"shardctl fence install makes them.")
+			"shardctl upgrade makes them.")
 		return
 	}
 	for i := range results {

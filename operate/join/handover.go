@@ -143,9 +143,6 @@ func (h *handover) raiseTo(ctx context.Context, epoch topology.Epoch) error {
 
 // check refuses what a handover would break.
 func (h *handover) check(ctx context.Context) error {
-	if h.schema.Levels.Installed < topology.LevelWaves {
-		return refuse(notInState, "Run shardctl upgrade first.", "older proxies cannot follow the removal of the first shard")
-	}
 	first := consumers.Read(ctx, h.old.query, h.old.name, true)
 	if first.Err != nil {
 		return first.Err

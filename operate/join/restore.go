@@ -120,7 +120,7 @@ func (r *restoration) bringBack(ctx context.Context) error {
 // setFence sets the shard's fence to the state that the map says.
 func (r *restoration) setFence(ctx context.Context) error {
 	st := fence.StateOf(r.snap, r.id)
-	st.PlacesNull = r.schema.PlacesNull()
+	st.PlacesNull = true
 	set := func() error { return fence.Set(ctx, r.new.query, st, nil) }
 	install := func() error { return fence.Install(ctx, r.new.query, st, fence.Tables(r.schema)) }
 	if r.behind {

@@ -36,7 +36,7 @@ func (a *addition) makeSchema(ctx context.Context) error {
 	case len(differences) > 0 && len(relations) > 0:
 		return a.otherSchema(differences)
 	}
-	owns := fence.State{Shard: a.shard.Name, Epoch: a.Keeper.Snapshot().Epoch, PlacesNull: a.schema.PlacesNull()}
+	owns := fence.State{Shard: a.shard.Name, Epoch: a.Keeper.Snapshot().Epoch, PlacesNull: true}
 	if err := fence.Install(ctx, a.new.query, owns, nil); err != nil {
 		return failed("the new shard cannot be fenced", err)
 	}

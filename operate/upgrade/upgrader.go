@@ -1,9 +1,9 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"shardproxy/internal/sleep"
@@ -24,6 +24,7 @@ type Upgrader struct {
 	*globalindex.Builder
 	Proxies   Proxies
 	LeaseTime time.Duration // for which an older proxy may go on serving: topology.LeaseTime
+	FileMap   bool          // the map is in a configuration file, so nothing shows which map and which rules the earlier proxies had
 	New       bool          // the cluster has never served, so no application expects the placements of earlier versions: it gets topology.Levels.ByOwners
 }
 
@@ -32,23 +33,31 @@ type Upgrader struct {
 func (u *Upgrader) Upgrade(ctx context.Context, force bool, progress func(string)) ([]globalindex.Result, error) {
 	builder := *u.Builder
 	builder.Progress = progress
-	lowest, err := u.lowestLevels(ctx)
+	found, err := u.survey(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if lowest.Needed < topology.KnownLevel && !force {
+	if found.lowest.Needed < topology.KnownLevel && !force {
 		if err := u.Proxies.RefuseOlder(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if !lowest.UpgradeDue() {
+	if !found.lowest.UpgradeDue() && !found.adopting {
 		return builder.Build(ctx, globalindex.Every)
+	}
+	if err := u.preflight(ctx, force); err != nil {
+		return nil, err
+	}
+	if err := u.installFences(ctx, progress); err != nil {
+		return nil, err
 	}
 	if err := u.raise(ctx, topology.Levels{Needed: topology.KnownLevel}); err != nil {
 		return nil, err
 	}
-	if err := sleep.For(ctx, u.LeaseTime); err != nil { // also if no older proxy was found: one may be cut off from gossip and catalog
-		return nil, err
+	if !u.New { // also if no older proxy was found: one may be cut off from gossip and catalog
+		if err := sleep.For(ctx, u.LeaseTime); err != nil {
+			return nil, err
+		}
 	}
 	results, err := builder.Build(ctx, globalindex.Every)
 	if err != nil {
@@ -61,13 +70,43 @@ func newest(byOwners bool) topology.Levels {
 	return topology.Levels{Needed: topology.KnownLevel, Installed: topology.KnownLevel, ByOwners: byOwners}
 }
 
-// Begin locks older proxies out of a cluster that has just got its first fences. Proxies use no feature of a level before Upgrade has installed it.
-// While older proxies run, the error is an *OlderProxiesError, and the cluster stays at level 0.
-func (u *Upgrader) Begin(ctx context.Context) error {
-	if err := u.Proxies.RefuseOlder(ctx); err != nil {
+// BeginAdoption gives the only shard the newest level, and leaves its tables as they are: see topology.Levels.Adopting.
+func (u *Upgrader) BeginAdoption(ctx context.Context) error {
+	st := fence.StateOf(u.Map(), 0)
+	if err := u.change(ctx, func(query inspect.Query) error { return fence.BeginAdoption(ctx, query, st) }); err != nil {
 		return err
 	}
-	return u.raise(ctx, topology.Levels{Needed: topology.KnownLevel, ByOwners: u.New})
+	if err := u.InstallFunctions(ctx); err != nil {
+		return err
+	}
+	return u.raise(ctx, newest(false))
+}
+
+// ErrCutover says that fences cannot be installed at the moment.
+var ErrCutover = errors.New("key ranges are being cut over, and their shards do not own yet what the map says: try again")
+
+// installFences gives all shards and tables the fences that they lack. progress may be nil.
+func (u *Upgrader) installFences(ctx context.Context, progress func(string)) error {
+	snap := u.Map()
+	if snap.AnyHeld() {
+		return ErrCutover
+	}
+	err := u.change(ctx, func(query inspect.Query) error { return fence.ResetInstalled(ctx, query, len(snap.Shards) == 1) })
+	if err != nil {
+		return err
+	}
+	onShard := func(ctx context.Context, shard topology.ShardID, f func(inspect.Query) error) error {
+		return u.OnShard(ctx, snap.Shards[shard].Name, f)
+	}
+	for _, r := range fence.InstallAll(ctx, snap, onShard) {
+		for _, p := range r.Problems {
+			if progress != nil {
+				progress("the fence of shard " + r.Shard + " is not complete: " + p.String())
+			}
+		}
+		err = cmp.Or(err, r.Err)
+	}
+	return err
 }
 
 // ErrUpgradeDue says that the shards do not have the feature level for what was asked.
@@ -75,28 +114,14 @@ var ErrUpgradeDue = errors.New("the cluster does not have the newest feature lev
 
 // PlaceByOwners sets topology.Levels.ByOwners on all shards. No existing table changes its placement by that.
 func (u *Upgrader) PlaceByOwners(ctx context.Context, on bool) error {
-	lowest, err := u.lowestLevels(ctx)
+	found, err := u.survey(ctx)
 	if err != nil {
 		return err
 	}
-	if on && lowest.Installed < topology.LevelOwners {
+	if found.unfenced || on && (found.lowest.UpgradeDue() || found.adopting) {
 		return ErrUpgradeDue
 	}
 	return u.change(ctx, func(query inspect.Query) error { return fence.SetByOwners(ctx, query, on) })
-}
-
-// lowestLevels returns the lowest levels of all shards. They differ after an interrupted upgrade, or the restore of an older backup.
-func (u *Upgrader) lowestLevels(ctx context.Context) (topology.Levels, error) {
-	lowest := newest(false)
-	var mu sync.Mutex
-	err := u.OnEach(ctx, func(query inspect.Query) error {
-		l, err := fence.ReadLevels(ctx, query)
-		mu.Lock()
-		defer mu.Unlock()
-		lowest = topology.Levels{Needed: min(lowest.Needed, l.Needed), Installed: min(lowest.Installed, l.Installed)}
-		return err
-	})
-	return lowest, err
 }
 
 // raise raises the levels of all shards.

@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"time"
-
-	"shardproxy/topology"
 )
 
 // BlockLeaseTime is for how long sessions use their blocks of a sequence after the first shard has confirmed its version. A statement that ends
@@ -21,13 +19,8 @@ type blockLease struct {
 }
 
 // newLease returns the lease, without its version, that a statement sent now obtains.
-// Below topology.LevelFlat a lease ends at once, because older proxies do not wait for it.
 func (n *Numbers) newLease(now time.Time) blockLease {
-	schema := n.inForce.Load().Schema
-	if schema.Levels.Installed < topology.LevelFlat {
-		return blockLease{}
-	}
-	return blockLease{schema: schema.Version, until: now.Add(BlockLeaseTime)}
+	return blockLease{schema: n.inForce.Load().Schema.Version, until: now.Add(BlockLeaseTime)}
 }
 
 func (n *Numbers) noteLease(of sequenceAs, d *Drawn, lease blockLease) {

@@ -41,7 +41,7 @@ func New(cfg Config) (*Cluster, error) {
 	s.InForce = newInForce(cfg.Topology, s.Watch, cfg.Behind)
 	s.OwnTypes = &OwnTypes{service: s.Service}
 	s.Origins = &Origins{service: s.Service, watch: s.Watch, log: cfg.Log}
-	s.Level = newLevelGuard(cfg.Log)
+	s.Level = newLevelGuard(s.InForce, cfg.Log)
 	s.Schema = newSchemaKeeper(s.Service, s.Pools, s.InForce, s.Level, cfg.Log)
 	s.Stats.started = time.Now()
 	s.Numbers = newNumbers(s)

@@ -113,7 +113,7 @@ func (k *SchemaKeeper) run(ctx context.Context) {
 		due := !k.partly.IsZero() && time.Since(k.partly) > wholeAfter
 		k.mu.Unlock()
 		cancel()
-		if k.missed.Swap(false) {
+		if k.missed.Swap(false) || k.level.UpgradeDue() { // without a catalog, nobody announces an upgrade by another proxy
 			k.Changed()
 		}
 		if due && !k.confirming.Swap(true) {

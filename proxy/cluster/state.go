@@ -18,7 +18,7 @@ type Cluster struct {
 	live   atomic.Pointer[Live]
 
 	InForce     *InForce      // the map
-	Level       *LevelGuard   // stops the proxy if the cluster needs a newer one
+	Level       *LevelGuard   // refuses clients while the cluster has another feature level than the proxy
 	Schema      *SchemaKeeper // reads the schema that belongs to the map
 	Router      *router.Router
 	LookUpCache *router.LookUpCache // the shards on which look-ups have found rows

@@ -30,9 +30,6 @@ func (s *change) followReferences(ctx context.Context) ([]globalindex.Reference,
 	references := globalindex.Unbound(own)
 	for i := range references {
 		references[i].Loose = s.staysLoose(references[i].Table, references[i].Key)
-		if own.Levels.Installed >= topology.LevelFlat {
-			references[i].Tag = globalindex.NewTag()
-		}
 		statements = append(statements, references[i].MakeKeys())
 	}
 	if len(statements) == 0 {
@@ -81,10 +78,8 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 	}
 	want := make([]string, len(list))
 	for i, v := range list {
-		want[i] = globalindex.WantAgain(v.Table, v.Key, v.Keys, v.Rows)
-		if r, ok := s.planned().ReferrerOf(v.Table, v.Key); ok {
-			want[i] = globalindex.WantCounterparts(&r, v.Rows)
-		}
+		r, _ := s.planned().ReferrerOf(v.Table, v.Key) // the planner lists only foreign keys to tables of keys
+		want[i] = globalindex.WantCounterparts(&r, v.Rows)
 	}
 	if err := s.InvolveAll(ctx); err != nil {
 		return err

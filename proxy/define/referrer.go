@@ -16,7 +16,7 @@ import (
 // counted has the tags of new foreign keys, whose rows have their counterparts already.
 func (s *change) followReferrers(ctx context.Context, counted map[constraint]topology.Tag) error {
 	before, own, part := cmp.Or(s.referred, s.planned()), s.own(), s.changedPart()
-	if !part.Links && s.referred == nil || own.Levels.Needed < topology.LevelFlat {
+	if !part.Links && s.referred == nil {
 		return nil
 	}
 	s.referred = own

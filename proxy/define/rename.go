@@ -11,7 +11,7 @@ import (
 // ok is false if it stays where it is.
 func (s *change) inherited(t *topology.Table, name topology.TableName) (to topology.Placement, comment string, ok bool) {
 	schema := s.planned()
-	if !schema.ConstraintsSpanShards() || t.Schema == topology.PlaceSchema || t.InFamily() || t.InParts() || t.Stored || t.Problem != "" ||
+	if t.Schema == topology.PlaceSchema || t.InFamily() || t.InParts() || t.Stored || t.Problem != "" ||
 		t.PlacementComment != "" && !t.Chosen() && !schema.Undecided(t) {
 		return to, "", false
 	}

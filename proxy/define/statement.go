@@ -154,7 +154,7 @@ func (s *change) placeUnsure(ctx context.Context, name topology.TableName) error
 
 // followDefinition adds what the shards need for the tables and indexes that the transaction has made.
 func (s *change) followDefinition(ctx context.Context) error {
-	if s.own() == nil || !s.own().FencesTables() {
+	if s.own() == nil || s.own().Levels.Adopting {
 		return nil
 	}
 	if s.applied.Retypes {

@@ -103,9 +103,9 @@ func NewJournal(cfg JournalConfig) *Journal {
 // State returns what was read last.
 func (j *Journal) State() *State { return j.state.Load() }
 
-// Installed reports whether the shards have a journal, and all proxies know of it.
+// Installed reports whether the proxy can use the journal. Run begins before an upgrade has ended, and the calls need the secret.
 func (j *Journal) Installed() bool {
-	return j.Snapshot().Schema.Levels.Installed >= topology.LevelWaves && j.Secret() != nil
+	return !j.Snapshot().UpgradeDue() && j.Secret() != nil
 }
 
 // Changed has the state read again, soon.

@@ -84,9 +84,7 @@ func (w *worker) owned(at rebalance.Side) (fence.State, error) {
 	if !ok {
 		return fence.State{}, fmt.Errorf("there is no shard %q any more: %w", w.of.Shard(at), errFinal)
 	}
-	st := fence.StateOf(snap, id)
-	st.PlacesNull = w.c.cfg.Schema().PlacesNull()
-	return st, nil
+	return fence.StateOf(snap, id), nil
 }
 
 // mapped returns the fences that both sides have by the map. It reads the map when no other move is in its cutover: while a cutover is taken back, its shards

@@ -150,8 +150,6 @@ func (r *relation) where(moving ranges, d *pgoutput.Datum) (membership, error) {
 	}
 	h, found, err := r.keyHash(d)
 	switch {
-	case d.Value == nil && !r.PlacesNull:
-		return outside, nil
 	case err != nil:
 		return unknown, fmt.Errorf("key of table %s: %w", r.TableName, err)
 	case !found:

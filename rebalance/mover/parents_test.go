@@ -26,7 +26,7 @@ func homesTables() []Table {
 		}
 		return r
 	}
-	return TablesOf(topology.NewSchema(topology.Description{Mode: topology.ModeGlobalIndexes, Relations: map[uint32]*topology.Relation{
+	return TablesOf(topology.NewSchema(topology.Description{Relations: map[uint32]*topology.Relation{
 		1: relation("projects", nil, "id", "user_id"),
 		2: relation("tracks", &topology.ForeignKey{Parent: 1, Columns: []string{"project_id"}, To: []string{"id"}, Colocation: true}, "id", "project_id"),
 		3: relation("plays", &topology.ForeignKey{Parent: 2, Columns: []string{"track_id"}, To: []string{"id"}, Colocation: true}, "track_id", "day"),

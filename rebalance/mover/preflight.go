@@ -305,10 +305,6 @@ func (p *preflight) tables(ctx context.Context, side Side) error {
 			p.problem(side, t.TableName, grantReplica,
 				"%s would act on the rows that the mover writes", strings.Join(t.Triggers, ", "))
 		}
-		key, _ := t.column(t.Key)
-		if !key.NotNull && !t.PlacesNull {
-			p.warn(side, t.TableName, "ALTER TABLE … SET NOT NULL", "the shard key %q may be NULL; such rows stay where they are", t.Key)
-		}
 		if err := p.owned(ctx, side, t); err != nil {
 			return err
 		}

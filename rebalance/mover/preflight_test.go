@@ -145,7 +145,6 @@ func TestPreflightNamesMissingRights(t *testing.T) {
 	r.has(t, false, "role nobody may not create publications")
 	r.has(t, false, "not a member of its owner somebody")
 	r.has(t, false, "row security hides rows")
-	r.has(t, true, `shard key "user_id" may be NULL`)
 	r.has(t, true, "100 MB of log")
 	s.Exec(t, "postgres", "CREATE ROLE rds_replication") // as on Amazon RDS, where no role can have the attribute REPLICATION
 	w.preflight().has(t, false, `role nobody may not replicate (GRANT rds_replication TO "nobody")`)

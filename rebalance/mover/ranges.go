@@ -76,7 +76,7 @@ func (t Table) hashSQL(alias string) string {
 	if t.Colocation != nil {
 		return "coalesce(" + t.parentHash(column) + ", '0'::int8)"
 	}
-	return t.KeyType.RowSQL(column, t.PlacesNull)
+	return t.KeyType.RowSQL(column)
 }
 
 // parentHash returns SQL for the key hash of the parent of a row with this key. The SQL gives NULL if there is no such parent.

@@ -16,10 +16,8 @@ import (
 // Table is one sharded table whose rows move.
 type Table struct {
 	topology.TableName
-	Key     string // the column of the shard key
-	KeyType topology.KeyType
-	// PlacesNull says that rows without a shard key move with topology.NullKey. Otherwise they stay where they are.
-	PlacesNull bool
+	Key        string // the column of the shard key
+	KeyType    topology.KeyType
 	Colocation *Colocation `json:"Home,omitempty"` // the rows are co-located with those of another table; nil: the hash of the key decides
 }
 
@@ -38,7 +36,7 @@ func TablesOf(schema *topology.Schema) (list []Table) {
 		if t.Key == "" {
 			continue
 		}
-		table := Table{TableName: t.TableName, Key: t.Key, KeyType: t.KeyType, PlacesNull: schema.PlacesNull()}
+		table := Table{TableName: t.TableName, Key: t.Key, KeyType: t.KeyType}
 		if of := schema.Tables[t.TableName]; of.Colocation != nil {
 			table.Colocation = &Colocation{*of.Colocation, schema.ParentKeySQL(of, colocationKey)}
 		}

@@ -186,9 +186,7 @@ func (w *world) inside(t Table) string {
 		topology.KeyUUID: "uuid_hash_extended(%s, 8816678312871386365)",
 	}[t.KeyType]
 	hash = fmt.Sprintf(hash, quote(t.Key))
-	if hash = "coalesce(" + hash + ", 0)"; !t.PlacesNull {
-		hash = fmt.Sprintf("nullif(%s, CASE WHEN %s IS NULL THEN 0 END)", hash, quote(t.Key))
-	}
+	hash = "coalesce(" + hash + ", 0)"
 	var parts []string
 	for _, r := range w.spec.Ranges {
 		parts = append(parts, fmt.Sprintf("%s >= %d AND %s <= %d", hash, r.Start.Signed(), hash, (r.End-1).Signed()))

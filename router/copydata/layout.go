@@ -24,7 +24,6 @@ type Layout struct {
 	HeaderLines  int  // lines before the first row
 	ForceNull    bool // CSV: a quoted key that looks like Null is NULL
 	ForceNotNull bool // CSV: a key that looks like Null is not NULL
-	PlacesNull   bool // see topology.Schema
 
 	// Drawn are the table's columns that take numbers from sequences, as the data does not have them: each row gets them before its own columns.
 	Drawn []int

@@ -59,7 +59,7 @@ const (
 func NewSplitter(stmt *Layout) *Splitter {
 	s := &Splitter{RowMax: DefaultRowMax, stmt: stmt}
 	if stmt.Table.Kind.ByKey() {
-		s.null = shardkey.NullRuleOf(stmt.Table, stmt.PlacesNull)
+		s.null = shardkey.NullRuleOf(stmt.Table)
 	}
 	switch stmt.Format {
 	case Binary:

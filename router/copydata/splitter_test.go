@@ -161,9 +161,9 @@ func TestCopySplitErrors(t *testing.T) {
 		data string
 		code string
 	}{
-		{"null key", textCopy(), "x\t\\N\ty\n", "23502"},
-		{"csv null key", csvCopy(), "x,,y\n", "23502"},
-		{"binary null key", binaryCopy(), binaryData("x", nil, nil), "23502"},
+		{"null key", withTrigger(textCopy()), "x\t\\N\ty\n", "0A000"},
+		{"csv null key", withTrigger(csvCopy()), "x,,y\n", "0A000"},
+		{"binary null key", withTrigger(binaryCopy()), binaryData("x", nil, nil), "0A000"},
 		{"mixed line ends", textCopy(), "x\t1\ty\nx\t1\ty\r\n", "22P04"},
 		{"mixed line ends", textCopy(), "x\t1\ty\r\nx\t1\ty\n", "22P04"},
 		{"mixed line ends", textCopy(), "x\t1\ty\rx\t1\ty\n", "22P04"},
@@ -193,6 +193,12 @@ func TestCopySplitErrors(t *testing.T) {
 	}
 }
 
+// withTrigger makes NULL keys an error of the proxy: the column takes none, but a trigger might give the row a key.
+func withTrigger(stmt *Layout) *Layout {
+	stmt.Table.Columns[1].NotNull, stmt.Table.Triggers = true, true
+	return stmt
+}
+
 func varcharTable(length int) *topology.Table {
 	table := copyTable(topology.KeyText, shardkey.OIDVarchar)
 	table.Columns[1].Length = length
@@ -215,15 +221,14 @@ func TestCopyKeys(t *testing.T) {
 	}{
 		{name: "NULL where the column takes none", table: strict, row: "a,,b\n"},
 		{name: "NULL that a trigger may change", table: watched, row: "a,,b\n", code: "0A000"},
-		{name: "NULL", table: copyTable(topology.KeyInt, shardkey.OIDInt8), row: "a,,b\n", code: "23502"},
-		{name: "NULL that has a place", table: copyTable(topology.KeyInt, shardkey.OIDInt8), stmt: Layout{PlacesNull: true}, row: "a,,b\n", hash: topology.NullKey},
+		{name: "NULL that has a place", table: copyTable(topology.KeyInt, shardkey.OIDInt8), row: "a,,b\n", hash: topology.NullKey},
 		{name: "quoted", table: texts, row: "a,\"\",b\n", hash: text("")},
-		{name: "FORCE_NULL", table: texts, stmt: Layout{ForceNull: true}, row: "a,\"\",b\n", code: "23502"},
+		{name: "FORCE_NULL", table: texts, stmt: Layout{ForceNull: true}, row: "a,\"\",b\n", hash: topology.NullKey},
 		{name: "FORCE_NULL of a value", table: texts, stmt: Layout{ForceNull: true}, row: "a,\"x\",b\n", hash: text("x")},
-		{name: "FORCE_NULL, not quoted", table: texts, stmt: Layout{ForceNull: true}, row: "a,,b\n", code: "23502"},
+		{name: "FORCE_NULL, not quoted", table: texts, stmt: Layout{ForceNull: true}, row: "a,,b\n", hash: topology.NullKey},
 		{name: "FORCE_NOT_NULL", table: texts, stmt: Layout{ForceNotNull: true, Null: "nil"}, row: "a,nil,b\n", hash: text("nil")},
 		{name: "both, not quoted", table: texts, stmt: Layout{ForceNull: true, ForceNotNull: true, Null: "nil"}, row: "a,nil,b\n", hash: text("nil")},
-		{name: "both, quoted", table: texts, stmt: Layout{ForceNull: true, ForceNotNull: true, Null: "nil"}, row: "a,\"nil\",b\n", code: "23502"},
+		{name: "both, quoted", table: texts, stmt: Layout{ForceNull: true, ForceNotNull: true, Null: "nil"}, row: "a,\"nil\",b\n", hash: topology.NullKey},
 		{name: "other encoding, ASCII", table: texts, foreign: true, row: "a,x,b\n", hash: text("x")},
 		{name: "other encoding", table: texts, foreign: true, row: "a,\xfc,b\n", code: "0A000"},
 		{name: "blanks within the length", table: varcharTable(3), row: "a,x  ,b\n", hash: text("x  ")},

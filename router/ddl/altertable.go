@@ -176,15 +176,11 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 		for i := range table.ForeignKeys {
 			f := &table.ForeignKeys[i]
 			if parent := p.schema.ParentOf(f); f.Name == c.Name && parent != nil && parent.HoldsKeys() {
-				p.Change.Validates = append(p.Change.Validates, Validated{Table: table, Key: f, Keys: parent.Name})
+				p.Change.Validates = append(p.Change.Validates, Validated{Table: table, Key: f})
 			}
 		}
 	case pg.AlterTableType_AT_ChangeOwner: // its entries get the same owner
 		p.Change.Reshapes, p.Change.Owner = table, true
-	case pg.AlterTableType_AT_DropNotNull:
-		if isKey && !p.schema.PlacesNull() {
-			p.keyAltered(table)
-		}
 	case pg.AlterTableType_AT_DropConstraint:
 		p.Change.Drops = append(p.Change.Drops, c.Name)
 	case pg.AlterTableType_AT_AddConstraint:

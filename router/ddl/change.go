@@ -75,11 +75,10 @@ type PlacementComment struct {
 	Text  string
 }
 
-// Validated is a foreign key whose rows are to be checked, with the name of its table of keys.
+// Validated is a foreign key to a table of keys, whose rows are to be checked.
 type Validated struct {
 	Table *topology.Table
 	Key   *topology.ForeignKey
-	Keys  string
 	Rows  *topology.Table // the table whose rows these are, if it is only to become a partition of Table
 }
 

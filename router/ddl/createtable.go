@@ -310,16 +310,7 @@ func columnConstraints(d *pg.ColumnDef) (list []*pg.Constraint) {
 
 // constraint checks what a constraint means across shards.
 func (p *Planner) constraint(d *definition, c *pg.Constraint) {
-	switch c.Contype {
-	case pg.ConstrType_CONSTR_PRIMARY, pg.ConstrType_CONSTR_UNIQUE:
-		if d.kind.ByKey() && c.Indexname == "" {
-			p.uniqueness(d, sqltree.Names(c.Keys))
-		}
-	case pg.ConstrType_CONSTR_EXCLUSION:
-		if d.kind.ByKey() && !p.schema.FencesTables() { // else the table gets a placement with which it holds
-			p.warn("the exclusion constraint on " + quoteName(d.name.Name) + " is checked on each shard by itself")
-		}
-	case pg.ConstrType_CONSTR_FOREIGN:
+	if c.Contype == pg.ConstrType_CONSTR_FOREIGN {
 		p.foreignKey(d, c)
 	}
 }

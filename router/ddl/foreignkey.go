@@ -35,20 +35,16 @@ func (p *Planner) foreignKey(d *definition, c *pg.Constraint) {
 	if !topology.Apart(t, parent, from, to) { // the server says what it thinks of a view
 		return
 	}
-	if p.schema.ConstraintsSpanShards() && !d.inherits {
+	if !d.inherits {
 		p.strays = append(p.strays, c)
 		return
 	}
-	e := &sqltext.Error{
+	p.analysis.Refuse(&sqltext.Error{
 		Code:    codeNotSupported,
 		Message: "the foreign key from " + quoteName(d.name.Name) + " to " + quoteName(c.Pktable.Relname) + " could refer to a row of another shard",
-		Hint:    "Foreign keys hold over shards after: shardctl unique build",
-	}
-	if p.schema.ConstraintsSpanShards() {
-		e.Hint = "Child tables (INHERITS) need the shard keys of both tables in it, such as FOREIGN KEY (" +
-			d.key + ", …) REFERENCES " + c.Pktable.Relname + " (" + parent.KeyColumn() + ", …). Or leave it out (Django: db_constraint=False)."
-	}
-	p.analysis.Refuse(e)
+		Hint: "Child tables (INHERITS) need the shard keys of both tables in it, such as FOREIGN KEY (" +
+			d.key + ", …) REFERENCES " + c.Pktable.Relname + " (" + parent.KeyColumn() + ", …). Or leave it out (Django: db_constraint=False).",
+	})
 }
 
 // defined gives the placement of a table's rows as topology.Apart wants it.
@@ -221,7 +217,7 @@ func (p *Planner) attach(table, part *topology.Table) {
 	for _, whole := range p.schema.WithWholes(table) {
 		for i := range whole.ForeignKeys {
 			if f := &whole.ForeignKeys[i]; p.schema.LeadsToKeys(f) {
-				p.Change.Validates = append(p.Change.Validates, Validated{Table: whole, Key: f, Keys: p.schema.ParentOf(f).Name, Rows: part})
+				p.Change.Validates = append(p.Change.Validates, Validated{Table: whole, Key: f, Rows: part})
 			}
 		}
 	}
@@ -229,7 +225,7 @@ func (p *Planner) attach(table, part *topology.Table) {
 
 // releaseKeys removes the keys of a partition before it is detached from table. They outlast the rows that referred to them, and would be in the way.
 func (p *Planner) releaseKeys(table, part *topology.Table) {
-	if p.schema.Levels.Installed < topology.LevelFlat || !slices.Contains(table.Parts, part.TableName) {
+	if !slices.Contains(table.Parts, part.TableName) {
 		return
 	}
 	if p.result.Scope == Bare && len(p.schema.KeysAbove(table)) > 0 { // only the shards without such keys would detach it

@@ -35,8 +35,8 @@ func (p *Planner) setIDEntries(s *pg.AlterTableStmt, table *topology.Table) bool
 		})
 	case !table.Placed() || table.Schema == topology.IndexSchema:
 		p.refuse(quoteName(table.Name)+" has no global indexes", "")
-	case !p.schema.ConstraintsSpanShards() || !table.Fenced:
-		p.refuse("the shards lack fences or global indexes", "Run first: shardctl fence install, and shardctl unique build")
+	case !table.Fenced:
+		p.refuse(quoteName(table.Name)+" has no fence", "Run first: shardctl fence install, and shardctl unique build")
 	case on && table.Whole != nil && table.Whole.SparesIDEntries():
 		p.refuse("partition "+quoteName(table.Name)+" follows table "+quoteName(table.Whole.Name), "Set the option there.")
 	case on:

@@ -30,23 +30,13 @@ func (p *Planner) index(s *pg.IndexStmt) {
 		columns = append(columns, n.GetIndexElem().GetName())
 	}
 	hasKey := func(u topology.Unique) bool { return u.Primary && !u.Late }
-	if finds && (!p.schema.ConstraintsSpanShards() || table.Partitioned || table.Whole != nil || !slices.ContainsFunc(table.Uniques, hasKey)) {
-		p.warn("index " + quoteName(s.Idxname) + " is no global index: that needs a table with a primary key and without partitions, and shardctl unique build")
+	if finds && (table.Partitioned || table.Whole != nil || !slices.ContainsFunc(table.Uniques, hasKey)) {
+		p.warn("index " + quoteName(s.Idxname) + " is no global index: that needs a table with a primary key and without partitions")
 		return
 	}
-	if s.Concurrent && p.schema.ConstraintsSpanShards() && !slices.Contains(columns, table.KeyColumn()) {
+	if s.Concurrent && !slices.Contains(columns, table.KeyColumn()) {
 		p.Change.GlobalIndexes, p.Change.Index = true, s.Idxname
-		return
 	}
-	p.uniqueness(&definition{name: table.TableName, key: table.KeyColumn()}, columns)
-}
-
-// uniqueness warns of a unique constraint that each shard can only check for itself.
-func (p *Planner) uniqueness(d *definition, columns []string) {
-	if slices.Contains(columns, d.key) || p.schema.ConstraintsSpanShards() {
-		return
-	}
-	p.warn("uniqueness on " + quoteName(d.name.Name) + " is checked on each shard by itself, as the shard key " + quoteName(d.key) + " is not part of it")
 }
 
 // Concurrently is CREATE INDEX, DROP INDEX or REINDEX CONCURRENTLY, taken apart as far as it takes to go on with it on the shards where it

@@ -112,8 +112,8 @@ func (p *Planner) changePlacement(change *PlacementChange) {
 	switch {
 	case !t.Placed() || t.Schema == topology.IndexSchema:
 		refuse("it is no table of rows", "")
-	case !p.schema.ConstraintsSpanShards() || !t.Fenced:
-		refuse("the shards lack fences, or what foreign keys and unique values need", "Run first: shardctl fence install, and shardctl unique build")
+	case !t.Fenced:
+		refuse("it has no fence", "Run first: shardctl fence install, and shardctl unique build")
 	case t.Problem != "":
 		refuse(t.Problem, "")
 	case err != nil:

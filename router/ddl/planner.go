@@ -95,7 +95,7 @@ func (p *Planner) Plan(n *pg.Node) Result {
 	case *pg.Node_VacuumStmt, *pg.Node_ClusterStmt:
 		p.result = Result{Scope: Bare}
 	case *pg.Node_ReindexStmt: // an invalid unique index gets valid, and then needs entries
-		p.result, p.Change.GlobalIndexes = Result{Scope: Bare, Schema: p.schema.ConstraintsSpanShards()}, p.schema.ConstraintsSpanShards()
+		p.result, p.Change.GlobalIndexes = Result{Scope: Bare, Schema: true}, true
 		if v.ReindexStmt.Kind == pg.ReindexObjectType_REINDEX_OBJECT_INDEX {
 			p.Change.Index = v.ReindexStmt.Relation.GetRelname()
 		}
@@ -111,6 +111,9 @@ func (p *Planner) Plan(n *pg.Node) Result {
 		p.policy(n, v.AlterPolicyStmt.Table, v.AlterPolicyStmt.Qual, v.AlterPolicyStmt.WithCheck)
 	default:
 		p.otherDefinition(n)
+	}
+	if c := p.Change; p.schema.Levels.Adopting { // the shard gets the client's text, and no object of the proxy
+		*c = Change{GrantsColumns: c.GrantsColumns, ResetsSequences: c.ResetsSequences, Command: c.Command, Roles: c.Roles, Database: c.Database}
 	}
 	return p.result
 }

@@ -10,7 +10,7 @@ import (
 // schema is read next, and count as topology.Table.Unshared.
 func (p *Planner) markSingle(d *definition, parent *topology.Table) {
 	switch {
-	case !p.schema.FencesTables() || p.Change.PlacementComment != nil || p.schema.Tables[d.name] != nil:
+	case p.Change.PlacementComment != nil || p.schema.Tables[d.name] != nil:
 	case d.kind.OnFirstShard():
 		p.Change.PlacementComment = &PlacementComment{d.name, topology.SingleComment}
 	case parent == nil && p.schema.Rules.SingleSchema(d.name.Schema):

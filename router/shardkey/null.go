@@ -15,23 +15,23 @@ const (
 	NullPlaced                     // rows with it have the hash topology.NullKey
 )
 
-// NullRuleOf is for a row of table whose shard key is NULL. placed is topology.Schema.PlacesNull.
-func NullRuleOf(table *topology.Table, placed bool) NullRule {
+// NullRuleOf is for a row of table whose shard key is NULL.
+func NullRuleOf(table *topology.Table) NullRule {
 	switch notNull := table.Columns[table.Key].NotNull; {
 	case notNull && !table.Triggers:
 		return NullFails
-	case !notNull && placed: // if a trigger gives the row a key of another shard, the fence refuses it
+	case !notNull: // if a trigger gives the row a key of another shard, the fence refuses it
 		return NullPlaced
 	}
 	return NullRefused
 }
 
 // ByDefault is NullRuleOf for a row of table without a value for its shard key. It is NullRefused if the row may get one.
-func ByDefault(table *topology.Table, placed bool) NullRule {
+func ByDefault(table *topology.Table) NullRule {
 	if c := &table.Columns[table.Key]; c.Default != 0 || c.Sequence {
 		return NullRefused
 	}
-	return NullRuleOf(table, placed)
+	return NullRuleOf(table)
 }
 
 // NullError is what a new row of table without its shard key is refused with.
@@ -45,7 +45,7 @@ func NullError(table *topology.Table) *sqltext.Error {
 	return &sqltext.Error{
 		Code: "23502", Message: "null value in column " + quoted(table.KeyColumn()) + " of relation " + quoted(table.Name) + " violates not-null constraint",
 		Detail: "The column is the table's shard key.",
-		Hint:   "Give each row its key. Rows without one are stored after shardctl unique build, which needs this version on all proxies.",
+		Hint:   "Give each row its key.",
 	}
 }
 

@@ -75,7 +75,9 @@ func CheckAll(ctx context.Context, snap *topology.Snapshot, onShard OnShard) []R
 			}
 			h, err := read(ctx, tx)
 			if err == nil {
-				r.Epoch = h.epoch
+				if !h.levels.Adopting {
+					r.Epoch = h.epoch
+				}
 				r.Problems = append(h.problems(st, tables), r.Problems...)
 			}
 			return err

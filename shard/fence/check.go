@@ -24,7 +24,7 @@ func Check(ctx context.Context, query inspect.Query, st State, tables []Table) (
 func Read(ctx context.Context, query inspect.Query) (st State, installed bool, err error) {
 	err = inReadTransaction(ctx, query, func(tx *transaction) error {
 		h := &found{}
-		if err := h.readState(ctx, tx); err != nil || !h.installed() {
+		if err := h.readState(ctx, tx); err != nil || !h.installed() || h.levels.Adopting {
 			return err
 		}
 		if err := h.readFunctions(ctx, tx); err != nil {
@@ -45,7 +45,7 @@ func (h *found) problems(st *State, tables []Table) (list []Problem) {
 	add := func(hint, format string, args ...any) {
 		list = append(list, Problem{What: fmt.Sprintf(format, args...), Hint: hint})
 	}
-	if !h.installed() {
+	if !h.installed() || h.levels.Adopting {
 		add("shardctl fence install makes it.", "the shard has no fence")
 		return list
 	}

@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// CrossingsSQL gives a shard with a fence what topology.LevelCuts needs. The texts below call its functions.
+// CrossingsSQL gives a shard with a fence what cuts need. The texts below call its functions.
 //
 //go:embed crossings.sql
 var CrossingsSQL string

@@ -18,6 +18,7 @@ type found struct {
 	commits       bool // the table shardproxy.commits exists
 	rows          int  // rows of shardproxy.fence; 1 in a sound fence
 	view          bool // shardproxy.fence is a view: see lockOutLevelZero
+	indexSchema   bool // topology.IndexSchema exists
 	levels        topology.Levels
 	shard         string
 	epoch         topology.Epoch
@@ -68,15 +69,16 @@ func read(ctx context.Context, tx *transaction) (*found, error) {
 func (h *found) readState(ctx context.Context, tx *transaction) error {
 	// to_regclass would find the view of an upgrade that has just committed, which the snapshot does not have.
 	const isFence = "c.relname = 'fence' AND c.relnamespace = to_regnamespace('shardproxy')"
-	rows, err := tx.rows(ctx, 4, `
+	rows, err := tx.rows(ctx, 5, `
 		SELECT (SELECT has_schema_privilege('public', n.oid, 'usage') FROM pg_namespace n WHERE n.nspname = 'shardproxy'),
 		       (SELECT has_table_privilege('public', c.oid, 'select') FROM pg_class c WHERE `+isFence+`),
-		       to_regclass('shardproxy.commits') IS NOT NULL, (SELECT c.relkind = 'v' FROM pg_class c WHERE `+isFence+`)`)
+		       to_regclass('shardproxy.commits') IS NOT NULL, (SELECT c.relkind = 'v' FROM pg_class c WHERE `+isFence+`),
+		       to_regnamespace('`+topology.IndexSchema+`') IS NOT NULL`)
 	if err != nil || len(rows) != 1 {
 		return cmp.Or(err, errors.New("no answer"))
 	}
 	h.schema, h.table, h.commits = parseAccess(rows[0][0]), parseAccess(rows[0][1]), rows[0][2] == "t"
-	h.view = rows[0][3] == "t"
+	h.view, h.indexSchema = rows[0][3] == "t", rows[0][4] == "t"
 	if h.table == missing {
 		return nil
 	}

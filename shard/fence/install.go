@@ -47,6 +47,10 @@ func (tx *transaction) install(ctx context.Context, st *State, tables []Table, c
 		return 0, false, err
 	}
 	base := append(h.schemaSQL(), functionSQL...)
+	if levels := h.levels; complete && levels.Adopting {
+		levels.Adopting = false
+		base = append(base, levels.StoreSQL())
+	}
 	if err := tx.run(ctx, base...); err != nil {
 		if sqlstate.Of(err) == uniqueViolation { // in a system catalog: a proxy is creating the table of commits, or the schema, at this moment
 			err = fmt.Errorf("%w: %w", ErrBusy, err)

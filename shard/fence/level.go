@@ -30,6 +30,9 @@ func ReadLevels(ctx context.Context, query inspect.Query) (topology.Levels, erro
 	if err == nil && !h.installed() {
 		err = ErrNotInstalled
 	}
+	if !h.indexSchema { // see ResetInstalled
+		h.levels.Installed = 0
+	}
 	return h.levels, err
 }
 
@@ -37,15 +40,47 @@ func ReadLevels(ctx context.Context, query inspect.Query) (topology.Levels, erro
 // topology.LeaseTime. After ErrBusy, the caller should try again.
 func RaiseLevels(ctx context.Context, query inspect.Query, to topology.Levels) error {
 	return changeLevels(ctx, query, func(l topology.Levels) topology.Levels {
-		return topology.Levels{Needed: max(to.Needed, l.Needed), Installed: max(to.Installed, l.Installed), ByOwners: to.ByOwners || l.ByOwners}
+		l.Needed, l.Installed, l.ByOwners = max(to.Needed, l.Needed), max(to.Installed, l.Installed), to.ByOwners || l.ByOwners
+		return l
 	})
 }
 
-// SetByOwners sets topology.Levels.ByOwners on a shard that has topology.LevelOwners.
+// SetByOwners sets topology.Levels.ByOwners on a shard.
 func SetByOwners(ctx context.Context, query inspect.Query, on bool) error {
 	return changeLevels(ctx, query, func(l topology.Levels) topology.Levels {
 		l.ByOwners = on
 		return l
+	})
+}
+
+// ResetInstalled sets the installed level of a shard to 0 where proxies would otherwise begin to serve in the middle of an upgrade. The first fence of an
+// earlier version claims a level without having its functions. And a database that is being adopted has its level only as long as it is the only shard.
+func ResetInstalled(ctx context.Context, query inspect.Query, onlyShard bool) error {
+	return change(ctx, query, func(tx *transaction) error {
+		h := &found{}
+		if err := h.readState(ctx, tx); err != nil {
+			return err
+		}
+		next := h.levels
+		if !h.indexSchema || next.Adopting && !onlyShard {
+			next.Installed = 0
+		}
+		return tx.storeLevels(ctx, h, next)
+	})
+}
+
+// BeginAdoption gives a database the functions of a fence, but no triggers, and sets topology.Levels.Adopting. InstallAll ends that state.
+// BeginAdoption changes nothing if a table has a fence already.
+func BeginAdoption(ctx context.Context, query inspect.Query, st State) error {
+	return change(ctx, query, func(tx *transaction) error {
+		h, err := read(ctx, tx)
+		if err != nil || h.levels.Adopting || len(h.fenced(nil)) > 0 {
+			return err
+		}
+		if _, _, err := tx.install(ctx, &st, nil, false); err != nil {
+			return err
+		}
+		return tx.storeLevels(ctx, h, topology.Levels{Needed: topology.KnownLevel, Adopting: true})
 	})
 }
 
@@ -58,15 +93,19 @@ func changeLevels(ctx context.Context, query inspect.Query, changed func(topolog
 		if !h.installed() {
 			return ErrNotInstalled
 		}
-		next := changed(h.levels)
-		if next == h.levels {
-			return nil
-		}
-		var statements []string
-		if !h.view {
-			tx.locked = []topology.TableName{{Schema: Schema, Name: "fence"}}
-			statements = append(statements, lockOutLevelZero)
-		}
-		return tx.run(ctx, append(statements, "COMMENT ON VIEW shardproxy.fence IS "+topology.Literal(next.Comment()))...)
+		return tx.storeLevels(ctx, h, changed(h.levels))
 	})
+}
+
+// storeLevels replaces the levels in h, unless they are next already.
+func (tx *transaction) storeLevels(ctx context.Context, h *found, next topology.Levels) error {
+	if next == h.levels {
+		return nil
+	}
+	var statements []string
+	if !h.view {
+		tx.locked = []topology.TableName{{Schema: Schema, Name: "fence"}}
+		statements = append(statements, lockOutLevelZero)
+	}
+	return tx.run(ctx, append(statements, next.StoreSQL())...)
 }

@@ -22,7 +22,7 @@ type State struct {
 
 // StateOf returns the state that a shard should have by a map, with adjacent ranges joined.
 func StateOf(snap *topology.Snapshot, shard topology.ShardID) State {
-	st := State{Shard: snap.Shards[shard].Name, Epoch: snap.Epoch, PlacesNull: snap.Schema.PlacesNull()}
+	st := State{Shard: snap.Shards[shard].Name, Epoch: snap.Epoch, PlacesNull: snap.Schema.HasIndexSchema()}
 	for _, r := range snap.Ranges() {
 		if r.Shard == shard {
 			st.add(r)
@@ -35,7 +35,7 @@ func StateOf(snap *topology.Snapshot, shard topology.ShardID) State {
 func statesOf(snap *topology.Snapshot) []State {
 	states := make([]State, len(snap.Shards))
 	for i := range states {
-		states[i] = State{Shard: snap.Shards[i].Name, Epoch: snap.Epoch, PlacesNull: snap.Schema.PlacesNull()}
+		states[i] = State{Shard: snap.Shards[i].Name, Epoch: snap.Epoch, PlacesNull: snap.Schema.HasIndexSchema()}
 	}
 	for _, r := range snap.Ranges() {
 		states[r.Shard].add(r)

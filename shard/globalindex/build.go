@@ -73,6 +73,23 @@ func (b *Builder) Build(ctx context.Context, wanted func(Index) bool) (results [
 	return results, err
 }
 
+// InstallFunctions is the first step of Build. It gives no table a global index.
+func (b *Builder) InstallFunctions(ctx context.Context) error {
+	return b.alone(ctx, func() error { return b.install(ctx) })
+}
+
+// Preflight returns an error if a setting of a server, or the place of some rows, would make Build fail. It changes nothing, and needs no fences.
+func (b *Builder) Preflight(ctx context.Context) error {
+	if err := b.OnEach(ctx, func(query inspect.Query) error { return b.checkTwoPhase(ctx, query) }); err != nil {
+		return err
+	}
+	schema, err := b.schema(ctx)
+	if err != nil || schema.HasIndexSchema() {
+		return err
+	}
+	return b.checkNulls(ctx, b.Map(), schema)
+}
+
 // progress passes a line to Progress.
 func (b *Builder) progress(format string, args ...any) {
 	if b.Progress != nil {
@@ -259,10 +276,18 @@ func (b *Builder) schema(ctx context.Context) (schema *topology.Schema, err erro
 	return schema, err
 }
 
-// ready returns an error if a shard lacks a prerequisite of global indexes.
-func (b *Builder) ready(ctx context.Context, query inspect.Query) error {
+// checkTwoPhase returns an error if a shard cannot commit together with others.
+func (b *Builder) checkTwoPhase(ctx context.Context, query inspect.Query) error {
 	if rows, err := query(ctx, "SHOW max_prepared_transactions"); err != nil || len(b.Map().Shards) > 1 && rows[0][0] == "0" {
 		return cmp.Or(err, errors.New("max_prepared_transactions is 0, but a write of a unique value and its entry is a transaction over two shards"))
+	}
+	return nil
+}
+
+// ready returns an error if a shard lacks a prerequisite of global indexes.
+func (b *Builder) ready(ctx context.Context, query inspect.Query) error {
+	if err := b.checkTwoPhase(ctx, query); err != nil {
+		return err
 	}
 	if rows, err := query(ctx, fence.IsInstalled); err != nil || rows[0][0] != "t" {
 		return cmp.Or(err, errors.New("the shard has no fence, which global indexes need: run shardctl fence install first"))

@@ -13,7 +13,7 @@ import (
 	"shardproxy/topology/inspect"
 )
 
-// A table of keys from before topology.LevelFlat is the same on all shards. countChildren makes it Local while clients work.
+// A table of keys from before feature level 2 is the same on all shards. countChildren makes it Local while clients work.
 // Until the last step the DELETE of a parent goes to all shards, so each step may be interrupted.
 //
 //	columns and indexes ─► triggers ─► counterparts of the rows that are there ─► the keys are Local ─► unused keys and counterparts go ─► complete
@@ -21,7 +21,7 @@ import (
 // countChildren converts the tables of keys that lack counterparts.
 func (b *Builder) countChildren(ctx context.Context) error {
 	schema, err := b.schema(ctx)
-	if err != nil || schema.Levels.Needed < topology.LevelFlat {
+	if err != nil {
 		return err
 	}
 	parents := schema.KeyParents()
@@ -97,8 +97,7 @@ func (b *Builder) addCounterparts(ctx context.Context, keys string) error {
 		return err
 	}
 	for _, r := range schema.Referrers(keys) {
-		open := "DO " + topology.Literal("BEGIN EXECUTE 'DECLARE "+entriesCursor+
-			" NO SCROLL CURSOR FOR ' || shardproxy_index.references_sql("+referencesOf(&r, topology.Literal(keys), nil)+"); END")
+		open := "DO " + topology.Literal("BEGIN EXECUTE 'DECLARE "+entriesCursor+" NO SCROLL CURSOR FOR ' || "+ReferencesQuery(&r)+"; END")
 		for before := (*topology.Snapshot)(nil); r.Tag != 0 && (before == nil || !b.Map().SameOwners(before)); {
 			before = b.Map()
 			done := 0

@@ -104,6 +104,11 @@ func WantCounterparts(r *topology.Referrer, rows *topology.Table) string {
 	return "SELECT shardproxy_index.want_counterparts(" + referencesOf(r, topology.Literal(r.Keys), rows) + ")"
 }
 
+// ReferencesQuery returns an SQL expression for the text of a query. The query gives the references of all rows, in the form of readCounterpart.
+func ReferencesQuery(r *topology.Referrer) string {
+	return "shardproxy_index.references_sql(" + referencesOf(r, topology.Literal(r.Keys), nil) + ")"
+}
+
 // referencesOf gives the arguments of references_sql. keys is SQL.
 func referencesOf(r *topology.Referrer, keys string, rows *topology.Table) string {
 	return fmt.Sprintf("%s, %s, %s::pg_catalog.regclass, %d, %s",
@@ -115,7 +120,7 @@ func childHash(t *topology.Table) string {
 	if !t.Hashed() {
 		return "'0::bigint'"
 	}
-	return topology.Literal(t.KeyType.RowSQL("NEW."+topology.Identifier(t.KeyColumn()), true))
+	return topology.Literal(t.KeyType.RowSQL("NEW." + topology.Identifier(t.KeyColumn())))
 }
 
 // ForgetCounterparts is the SQL that deletes the counterparts with a tag.

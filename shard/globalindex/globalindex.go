@@ -43,14 +43,18 @@ const ConstraintUnreported = "shardproxy_untold"
 // installLock serializes installations: two at once would create the same function.
 const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448)"
 
-// Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
-// shards. The role needs CREATE on the database.
-func Install(ctx context.Context, query inspect.Query) error {
-	functions := strings.Join([]string{
+// FunctionsSQL gives a shard with a fence all functions that proxies call. It changes no table of users.
+func FunctionsSQL() string {
+	return strings.Join([]string{
 		fence.FunctionsSQL(), installSQL, equalitySQL, historySQL, reportSQL, givenSQL, referencesSQL,
 		counterpartsSQL, childFenceSQL, assumeSQL, policyValueSQL, rightsSQL,
 	}, ";\n")
-	for _, sql := range []string{functions, introspectSQL} {
+}
+
+// Install gives a shard what it needs before it can have a global index. From then on, new unique indexes hold over all
+// shards. The role needs CREATE on the database.
+func Install(ctx context.Context, query inspect.Query) error {
+	for _, sql := range []string{FunctionsSQL(), introspectSQL} {
 		if err := briefly(ctx, query, installLock+"; "+sql); err != nil { // new views wait for the sessions that read the old ones
 			return fmt.Errorf("install global indexes: %w", err)
 		}

@@ -11,19 +11,33 @@ import (
 )
 
 // placeNulls prepares the shards for rows without a shard key, before the first global index says that all proxies know
-// them: see topology.Schema.PlacesNull. Such rows may be there already, from before the tables were sharded. Statements look
+// them. Such rows may be there already, from before the tables were sharded. Statements look
 // for them on one shard from now on, so it is an error if another one has some.
 func (b *Builder) placeNulls(ctx context.Context) error {
 	schema, err := b.schema(ctx)
-	if err != nil || schema.PlacesNull() {
+	if err != nil || schema.HasIndexSchema() {
 		return err
 	}
 	snap := b.Map()
+	if err := b.checkNulls(ctx, snap, schema); err != nil {
+		return err
+	}
+	return b.eachShard(ctx, snap, func(id topology.ShardID) error {
+		st := fence.StateOf(snap, id)
+		st.PlacesNull = true
+		return b.OnShard(ctx, st.Shard, func(query inspect.Query) error {
+			return patiently(ctx, func() error { return fence.Install(ctx, query, st, nil) })
+		})
+	})
+}
+
+// checkNulls returns an error if rows without a shard key are, or could stay, on another shard than that of topology.NullKey.
+func (b *Builder) checkNulls(ctx context.Context, snap *topology.Snapshot, schema *topology.Schema) error {
 	if len(snap.Moving()) > 0 {
 		return errors.New("key ranges are moving, and rows without a shard key would stay behind; repeat the command when the moves have ended")
 	}
 	home := snap.Owner(topology.NullKey)
-	err = b.eachShard(ctx, snap, func(id topology.ShardID) error {
+	return b.eachShard(ctx, snap, func(id topology.ShardID) error {
 		if id == home {
 			return nil
 		}
@@ -42,16 +56,6 @@ func (b *Builder) placeNulls(ctx context.Context) error {
 				}
 			}
 			return nil
-		})
-	})
-	if err != nil {
-		return err
-	}
-	return b.eachShard(ctx, snap, func(id topology.ShardID) error {
-		st := fence.StateOf(snap, id)
-		st.PlacesNull = true
-		return b.OnShard(ctx, st.Shard, func(query inspect.Query) error {
-			return patiently(ctx, func() error { return fence.Install(ctx, query, st, nil) })
 		})
 	})
 }

@@ -65,7 +65,7 @@ func Unsettle(t *topology.Table, f *topology.ForeignKey) string {
 func LeavingRows(schema *topology.Schema, t *topology.Table, first string) string {
 	sql, only := "SELECT ROW(t.*)::pg_catalog.text", "ONLY "
 	if t.Kind.ByKey() {
-		sql += ", " + t.KeyType.RowSQL("t."+topology.Identifier(t.KeyColumn()), true)
+		sql += ", " + t.KeyType.RowSQL("t."+topology.Identifier(t.KeyColumn()))
 	}
 	if t.Partitioned {
 		only = ""

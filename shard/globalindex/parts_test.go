@@ -109,7 +109,9 @@ func TestPartsSpan(t *testing.T) {
 		}
 		return strings.Join(list, " ")
 	}
-	if got, want := names(), "given_0_pkey meetings_0_pkey numbered_1_day_code_key numbered_2_0_day_code_key random_1_room_day_key"; got != want {
+	const want = "given_0_pkey meetings_0_pkey numbered_1_day_code_key numbered_1_pkey numbered_2_0_day_code_key numbered_2_0_pkey " +
+		"random_1_pkey random_1_room_day_key"
+	if got := names(); got != want {
 		t.Errorf("global indexes: %s, want %s", got, want)
 	}
 	before := s.schema()

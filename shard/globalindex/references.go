@@ -19,7 +19,7 @@ type Reference struct {
 	Table, Parent *topology.Table
 	Key           *topology.ForeignKey
 	Whole         *topology.Table // the partitioned table for which Table only stands in (ddl.Change.Lifts), or nil
-	Tag           topology.Tag    // of its counterparts; 0: a new table of keys is to be the same on all shards
+	Tag           topology.Tag    // of its counterparts
 	Loose         bool            // it was made with NOT VALID
 
 	schema *topology.Schema
@@ -30,7 +30,7 @@ func Unbound(schema *topology.Schema) (list []Reference) {
 	for _, t := range schema.Tables {
 		for i := range t.ForeignKeys {
 			if f := &t.ForeignKeys[i]; schema.Strays(t, f) {
-				list = append(list, Reference{Table: t, Parent: schema.ParentOf(f), Key: f, schema: schema})
+				list = append(list, Reference{Table: t, Parent: schema.ParentOf(f), Key: f, Tag: NewTag(), schema: schema})
 			}
 		}
 	}
@@ -44,11 +44,7 @@ func compareReferences(a, b Reference) int {
 
 // keys returns an SQL expression for the name of the foreign key's table of keys. The expression creates the table if it is missing.
 func (r *Reference) keys() string {
-	local := ""
-	if r.Tag != 0 {
-		local = ", true"
-	}
-	return "shardproxy_index.keys_of(" + r.name() + ", " + ownedKeys(r.schema, r.Parent) + local + ")"
+	return "shardproxy_index.keys_of(" + r.name() + ", " + ownedKeys(r.schema, r.Parent) + ", true)"
 }
 
 // ownedKeys returns three SQL arguments: the name of a table's shard key, the condition that the shard owns a row p of the table, and the same condition for a
@@ -126,8 +122,8 @@ func constraintOf(t *topology.Table, f *topology.ForeignKey) string {
 // MakeKeys is the SQL that makes the foreign key's table of keys.
 func (r *Reference) MakeKeys() string { return "SELECT " + r.keys() }
 
-// whole is the last argument of want_keys and bind_key.
-// It is "" except for partitioned tables, partitions and inheritance children, so other tables also work with the functions of earlier versions.
+// whole is the last argument of bind_key.
+// It is "" except for partitioned tables, partitions and inheritance children.
 func (r *Reference) whole() string {
 	t := cmp.Or(r.Whole, r.Table)
 	if r.Whole == nil && !t.InParts() {
@@ -138,16 +134,7 @@ func (r *Reference) whole() string {
 
 // Want is the SQL that reports the keys to which the existing rows refer.
 func (r *Reference) Want() string {
-	if r.Tag != 0 {
-		return "SELECT shardproxy_index.want_counterparts(" + referencesOf(&topology.Referrer{Table: r.Table, Key: r.Key, Tag: r.Tag}, r.keys(), r.Whole) + ")"
-	}
-	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s%s)", r.name(), r.keys(), r.whole())
-}
-
-// WantAgain is Want for a foreign key that leads to its table of keys already. rows is a table that is to become a partition of t, or nil for the rows of t.
-func WantAgain(t *topology.Table, f *topology.ForeignKey, keys string, rows *topology.Table) string {
-	r := Reference{Table: t, Key: f, Whole: rows}
-	return fmt.Sprintf("SELECT shardproxy_index.want_keys(%s, %s%s)", r.name(), topology.Literal(keys), r.whole())
+	return "SELECT shardproxy_index.want_counterparts(" + referencesOf(&topology.Referrer{Table: r.Table, Key: r.Key, Tag: r.Tag}, r.keys(), r.Whole) + ")"
 }
 
 // Bind returns the SQL that redirects the foreign key to its table of keys. loose says that existing rows are not validated.

@@ -31,7 +31,7 @@ type ReportRequest struct {
 	GID, Participant string
 }
 
-// Report is like Reported, for shards of topology.LevelFlat. ParseReport reads its row.
+// Report is like Reported, and also does what the request asks for. ParseReport reads its row.
 func (c Caller) Report(r ReportRequest) Call {
 	columns := "*"
 	if c.Foreign {

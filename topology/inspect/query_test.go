@@ -89,7 +89,7 @@ func TestLoadText(t *testing.T) {
 		}},
 		child: {TableName: child, Kind: topology.Sharded, KeyType: topology.KeyInt, Parent: users, Triggers: true, Unlogged: true, Fenced: true, KeyDefault: "-1", Columns: []topology.Column{{Name: "id", Type: pgtype.Int8OID, Default: topology.Stable, Fuzzy: true}}},
 	}
-	if !s.FencesTables() {
+	if !s.Mode.Has(topology.ModeFences) {
 		t.Error("the fences were not seen")
 	}
 	if diff := cmp.Diff(want, s.Tables); diff != "" {

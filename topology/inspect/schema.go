@@ -147,6 +147,9 @@ func takeState(rows [][]string, further int, d *topology.Description) (fields, e
 	}
 	d.Streamed, d.Origin = f.bool(), f.text()
 	d.Levels = topology.ParseLevels(f.text())
+	if d.Levels.Adopting {
+		d.Mode &^= topology.ModeFences
+	}
 	// The functions of all levels are installed with the global indexes, although the first fence of an earlier version claims a level.
 	if !d.Mode.Has(topology.ModeGlobalIndexes) {
 		d.Levels.Installed = 0
