@@ -138,7 +138,7 @@ func (s *Map) askFence(b *Branch, last *backend.Lease) (*backend.Lease, error) {
 		return &backend.Lease{At: at}, nil // the transaction has failed there: only its end can follow
 	}
 	view := last != nil && last.View
-	if last == nil || !last.Fenced || !view && s.cluster.Snapshot().Schema.Levels.Needed > 0 {
+	if !view { // a shard that is being adopted or restored may get its fence at any time
 		rows, err := b.Run(fence.IsInstalled)
 		if err != nil {
 			return nil, err
