@@ -3,7 +3,6 @@ package router
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -100,9 +99,6 @@ func (a triggering) fireBehind(table *topology.Table, deleted bool, set []string
 	}
 }
 
-// runsQueries finds the calls by which PL/Perl, PL/Tcl, PL/Python and PLV8 run SQL, and the triggers in C of contrib/spi that use other relations.
-var runsQueries = regexp.MustCompile(`\b(spi_|plpy\.|plv8\.)(exec|query|prepare|cursor)|^(check_primary_key|check_foreign_key|autoinc)$`)
-
 // readFunction reads the function of a trigger for the rows of a table.
 func (a triggering) readFunction(table *topology.Table, t *topology.Trigger, r *routine) *triggerReader {
 	b := &triggerReader{
@@ -146,11 +142,11 @@ func (a triggering) fireOne(table *topology.Table, t *topology.Trigger, fn *topo
 		b.refuse("it is deferred to the end of the transaction", "Make it a trigger that is not deferred.")
 	case len(t.Passed) > 0:
 		b.refuse("it has names for the rows of the statement, which are those of one shard", "Make it a trigger FOR EACH ROW.")
-	case t.Deep || mentions(r.body, "pg_trigger_depth"):
+	case t.Deep || callsFunction(r.tree, "pg_trigger_depth"):
 		b.refuse("it asks how many triggers have led to it", "Leave pg_trigger_depth() out, and have the trigger look at the row.")
-	case mentions(r.body, "set_config"):
+	case callsFunction(r.tree, "set_config"):
 		b.refuse("it changes settings, which the statements that run on other shards would not have", "Leave set_config() out of it.")
-	case mentions(r.body, "found", "diagnostics"):
+	case readsRowCount(r.tree):
 		b.refuse("it asks how many rows a statement has changed", "Leave FOUND and GET DIAGNOSTICS out of it.")
 	}
 	a.t.Effects.Reports = a.t.Effects.Reports || len(b.deferred) > 0 || fn.Sending != ""
@@ -260,7 +256,7 @@ func typed(value string) string {
 // filled gives an expression for the text of a statement with the values of the variables in it.
 func (b *triggerReader) filled(sql string) (expression string, ok bool) {
 	n := sqltree.One(sql)
-	if n == nil || strings.Contains(b.r.text, "use_column") {
+	if n == nil || b.r.conflicts == "use_column" {
 		return "", false
 	}
 	var edits []valueEdit

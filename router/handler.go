@@ -136,7 +136,7 @@ func (a *catalog) mayCommit(r *routine, env *Env) (found bool) {
 	}
 	newReach(a.schema, env, func(c *lexed) {
 		found = found || slices.ContainsFunc(c.tokens, func(t token) bool { return t.isName() && endingWords[t.text] })
-	}).body(r.body)
+	}).plpgsql(r.body)
 	return found
 }
 

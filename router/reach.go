@@ -4,12 +4,14 @@ import (
 	"slices"
 	"strings"
 
+	"shardproxy/router/script"
 	"shardproxy/router/sqltext"
 	"shardproxy/topology"
 )
 
 // reach finds all code that a statement may run on a shard: functions, views, policies, defaults, constraints and triggers, and the code that these run
 // in turn. It follows names, not trees. So it also works where the analysis gives up or is not asked, as behind a routing comment. It may find too much.
+// Package script takes the SQL out of a body in PL/pgSQL.
 type reach struct {
 	*catalog
 	visit func(*lexed)
@@ -19,13 +21,15 @@ type reach struct {
 	changes  bool // some code has UPDATE, DELETE or TRUNCATE
 
 	texts  map[string]bool
+	bodies map[string]bool          // in PL/pgSQL; texts has their SQL
 	tables map[*topology.Table]bool // true: it may be written
 	byName map[string][]*topology.Table
 }
 
-// lexed is a text of SQL or PL/pgSQL, cut into tokens.
+// lexed is a text of SQL, or code that cannot be parsed, cut into tokens.
 type lexed struct {
 	top    bool // it is the statement itself
+	parsed bool // it is a result of script.Stmt.PlainSQL, so it has no PL/pgSQL
 	tokens []token
 }
 
@@ -47,7 +51,7 @@ func (c *lexed) word(i int) string {
 
 // begins reports whether token i is the first one of a statement in a body.
 func (c *lexed) begins(i int) bool {
-	return !c.top && (i == 0 || slices.Contains([]string{";", "begin", "then", "else", "loop"}, c.word(i-1)))
+	return !c.top && (i == 0 || c.word(i-1) == ";" || !c.parsed && beforeStatements[c.word(i-1)])
 }
 
 // lex cuts a text into tokens. It leaves out numbers, and the strings of a statement other than DO: these may be many, and cannot be code.
@@ -75,7 +79,7 @@ func lex(text string, top bool) *lexed {
 func newReach(schema *topology.Schema, env *Env, visit func(*lexed)) *reach {
 	return &reach{
 		catalog: &catalog{schema: schema, temporaries: env.Temporaries, path: env.SearchPath}, visit: visit,
-		texts: map[string]bool{}, tables: map[*topology.Table]bool{},
+		texts: map[string]bool{}, bodies: map[string]bool{}, tables: map[*topology.Table]bool{},
 	}
 }
 
@@ -85,7 +89,7 @@ func (r *reach) statement(sql string, defines bool) {
 	r.follow(c, defines)
 	for _, t := range c.tokens {
 		if t.kind.Literal() { // the body of DO
-			r.body(t.text)
+			r.plpgsql(t.text)
 		}
 	}
 }
@@ -117,13 +121,30 @@ func (r *reach) body(text string) {
 	}
 }
 
+// plpgsql visits the SQL in a body. If the body cannot be parsed, it visits all its words.
+func (r *reach) plpgsql(body string) {
+	if r.bodies[body] {
+		return
+	}
+	r.bodies[body] = true
+	tree, err := script.Outline(body)
+	if err != nil {
+		r.body(body)
+		return
+	}
+	sql := tree.PlainSQL()
+	c := lex(sql, false)
+	c.parsed, r.texts[sql] = true, true
+	r.follow(c, false)
+}
+
 // follow visits code, and then the functions and tables that it names. writesAll says that each of these tables may be written.
 func (r *reach) follow(c *lexed, writesAll bool) {
 	r.visit(c)
 	builds, target := false, false
 	for i, t := range c.tokens {
 		switch word := c.word(i); {
-		case word == "execute" && (c.begins(i) || !c.top && slices.Contains([]string{"in", "for", "query"}, c.word(i-1))):
+		case word == "execute" && (c.begins(i) || !c.top && !c.parsed && beforeExecute[c.word(i-1)]):
 			builds, r.unread = true, true
 		case word == "into", word == "copy":
 			target = true
@@ -221,7 +242,7 @@ func (r *reach) trigger(t *topology.Trigger) {
 	}
 	switch {
 	case t.Language == "plpgsql":
-		r.body(t.Source)
+		r.plpgsql(t.Source)
 	case t.Language == "internal":
 	case t.Language == "c" && r.schema.Routine(t.Function) == nil: // of an extension, such as moddatetime
 	default: // also a rewrite rule
@@ -260,7 +281,11 @@ func (r *reach) routine(definition string) {
 		if _, defaults, ok := strings.Cut(signature, " DEFAULT "); ok {
 			r.body(defaults)
 		}
-		r.body(body)
+		if strings.Contains(head, "\n LANGUAGE sql\n") {
+			r.body(body)
+		} else {
+			r.plpgsql(body)
+		}
 	default:
 		r.unread = r.unread || !strings.Contains(definition, "\n IMMUTABLE") && !strings.Contains(definition, "\n LANGUAGE internal\n")
 	}

@@ -14,6 +14,17 @@ import (
 
 func hasHandler(s *script.Stmt) bool { return s.Verb == script.Block && s.Branches != nil }
 
+func callsFunction(tree *script.Stmt, name string) bool {
+	return tree.Contains(func(n *pg.Node) bool { return sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname())) == name })
+}
+
+// readsRowCount reports whether a body uses FOUND or GET DIAGNOSTICS.
+func readsRowCount(tree *script.Stmt) bool {
+	return tree.Contains(func(n *pg.Node) bool { return columnOf(n) == "found" }) || slices.ContainsFunc(tree.All(), func(s *script.Stmt) bool {
+		return s.Verb == script.Diagnose || slices.ContainsFunc(s.Variables, func(v script.Variable) bool { return sqltree.Last(v.AliasFor) == "found" })
+	})
+}
+
 // returnsNew reports whether a trigger function always returns the new row. With orNull it may also return NULL.
 func returnsNew(body string, orNull bool) bool {
 	tree, err := script.Outline(body)

@@ -51,6 +51,27 @@ func TestTriggerBodies(t *testing.T) {
 	}
 }
 
+// TestResidueOfBodies: code is found in each part of a body, and the name of a variable is no statement.
+func TestResidueOfBodies(t *testing.T) {
+	for body, want := range map[string]bool{
+		"DECLARE a text := set_config('a.b', '', false); BEGIN END":      true,
+		"DECLARE c CURSOR FOR SELECT pg_advisory_lock(1); BEGIN END":     true,
+		"BEGIN RAISE 'x' USING HINT = set_config('a.b', '', false); END": true,
+		"BEGIN NULL; EXCEPTION WHEN others THEN RESET ROLE; END":         true,
+		"BEGIN OPEN c FOR EXECUTE a; END":                                true,
+		"BEGIN IF a THEN LISTEN unfinished":                              true,
+		"DECLARE load int; BEGIN load := CASE WHEN a THEN load END; END": false,
+	} {
+		a, _ := withTrigger(t, body)
+		for _, sql := range []string{"UPDATE tasks SET id = 1", "SELECT f()", "DO $$" + body + "$$"} {
+			tpl := &Template{Kind: Any}
+			if noteResidue(tpl, a.schema, a.env, sql, true); (tpl.State.Residue != nil) != want {
+				t.Errorf("%s with %q: residue = %v, want one: %t", sql, body, tpl.State.Residue, want)
+			}
+		}
+	}
+}
+
 func TestVariableConflicts(t *testing.T) {
 	for _, c := range []struct{ clause, option, want string }{
 		{"", "-- use_variable\n", ""},

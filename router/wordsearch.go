@@ -12,9 +12,15 @@ import (
 // Searches for words, in code that package script gives no tree for: other languages, bodies that cannot be parsed, and strings from which
 // a routine may build SQL. A search may find too much. Where there is a tree, ask the tree.
 
-// mentions reports whether one of some words stands in a body, outside of strings and comments.
-func mentions(body string, words ...string) bool {
-	return slices.ContainsFunc(lex(body, false).tokens, func(t token) bool { return t.kind == sqltext.TokWord && slices.Contains(words, t.text) })
+// runsQueries finds the calls by which PL/Perl, PL/Tcl, PL/Python and PLV8 run SQL, and the triggers in C of contrib/spi that use other relations.
+var runsQueries = regexp.MustCompile(`\b(spi_|plpy\.|plv8\.)(exec|query|prepare|cursor)|^(check_primary_key|check_foreign_key|autoinc)$`)
+
+// beforeStatements are the words after which a statement may begin in a piece of PL/pgSQL, and beforeExecute the further ones for EXECUTE.
+var beforeStatements, beforeExecute = wordSet("begin then else loop"), wordSet("in for query")
+
+// mentions reports whether a word stands in a body, outside of strings and comments.
+func mentions(body, word string) bool {
+	return slices.ContainsFunc(lex(body, false).tokens, func(t token) bool { return t.kind == sqltext.TokWord && t.text == word })
 }
 
 // definesInText reports whether the body of a routine has the beginning of DDL, also within a string.

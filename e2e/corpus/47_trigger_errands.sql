@@ -243,6 +243,13 @@ INSERT INTO te_one (user_id) SELECT g FROM generate_series(1, 5) g
 
 SELECT n FROM te_stat
 
+-- An alias in a deferred statement
+CREATE OR REPLACE FUNCTION te_o() RETURNS trigger LANGUAGE plpgsql AS 'DECLARE r ALIAS FOR NEW; BEGIN UPDATE te_stat SET n = n + r.user_id; RETURN NEW; END'
+
+INSERT INTO te_one (user_id) VALUES (1), (2), (3)
+
+SELECT n FROM te_stat
+
 DROP TABLE te_post, te_like, te_diary, te_stat, te_note, te_kept, te_ref, te_node, te_one
 
 DROP FUNCTION te_liked, te_logged, te_counted, te_keep, te_built, te_once, te_refs, te_up, te_read, te_o

@@ -2,6 +2,7 @@ package script
 
 import (
 	"slices"
+	"strings"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
 
@@ -85,6 +86,23 @@ func (s *Stmt) Queries() []*Query {
 		list = append(list, b.When)
 	}
 	return slices.DeleteFunc(list, func(q *Query) bool { return q == nil })
+}
+
+// PlainSQL returns all SQL that s may run, as statements with semicolons. An expression becomes a SELECT.
+// The statement EXECUTE, without arguments, stands for SQL that is built at run time.
+func (s *Stmt) PlainSQL() string {
+	var sql strings.Builder
+	for _, s := range s.All() {
+		if s.Dynamic {
+			sql.WriteString("EXECUTE; ")
+		} else if s.Verb == Commit || s.Verb == Rollback {
+			sql.WriteString(string(s.Verb) + "; ")
+		}
+		for _, q := range s.Queries() {
+			sql.WriteString(q.SQL + "; ")
+		}
+	}
+	return sql.String()
 }
 
 // Contains reports whether any node in the SQL of s, or of a statement within s, satisfies is.
