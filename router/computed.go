@@ -52,7 +52,7 @@ func (a rowWork) filter(table *topology.Table) {
 	if len(table.Conditions) > 0 && !a.asOwner && !a.env.Bound {
 		a.notePolicyValues(table, map[string]bool{})
 	} else if a.asOwner && a.bodies > 0 && !a.inTrigger { // the owner may be the caller, and would then get the statement's values
-		a.valuesInBody = a.valuesInBody || slices.ContainsFunc(table.Conditions, func(c string) bool { return strings.Contains(c, writtenMark) })
+		a.valuesInBody = a.valuesInBody || slices.ContainsFunc(table.Conditions, func(c string) bool { return strings.Contains(c, writtenLabel) })
 	}
 	for _, c := range table.Filters {
 		a.compute(table, "a policy", a.uncast(table, c), "", hintAlone)

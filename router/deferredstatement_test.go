@@ -26,17 +26,32 @@ func TestDeferredStatements(t *testing.T) {
 		{"tasks", "SELECT name INTO NEW.title FROM users WHERE email = NEW.title;", "refused: a query in it reads rows that may be on other shards"},
 		{"tasks", "DELETE FROM countries; IF FOUND THEN RETURN NULL; END IF;", "refused: it asks how many rows a statement has changed"},
 		{"tasks", "EXECUTE 'SELECT 1 FROM ' || TG_ARGV[0] INTO NEW.title;", "refused: it builds the SQL that it runs (EXECUTE … INTO)"},
-		{"tasks", "DELETE FROM countries; NEW.title := (SELECT max(name) FROM countries);", `refused: it uses "countries", which it also writes on other shards`},
-		{"tasks", "SELECT max(name) INTO NEW.title FROM countries; DELETE FROM countries;", `refused: it uses "countries", which it also writes on other shards`},
+		{
+			"tasks", "DELETE FROM countries; NEW.title := (SELECT max(name) FROM countries);",
+			`refused: it uses "countries", which it also writes on other shards`,
+		},
+		{
+			"tasks", "SELECT max(name) INTO NEW.title FROM countries; DELETE FROM countries;",
+			`refused: it uses "countries", which it also writes on other shards`,
+		},
 		{"tasks", "SELECT name INTO NEW.title FROM countries WHERE code = 'x'; INSERT INTO currencies (code) SELECT code FROM countries;", "errands: 1"},
 		{"tasks", "PERFORM pg_advisory_xact_lock(NEW.user_id); DELETE FROM users WHERE id = NEW.user_id;", "stays"},
 		{"tasks", "RAISE NOTICE 'not found'; DELETE FROM countries;", "errands: 1"},
 		{"tasks", "IF pg_trigger_depth() < 2 THEN DELETE FROM countries; END IF;", "refused: it asks how many triggers have led to it"},
 		{"tasks", "EXECUTE 'DELETE FROM countries WHERE code = $1' USING NEW.title;", "errands: 1"},
-		{"tasks", "EXECUTE format('DELETE FROM countries WHERE id = %s', (SELECT count(*) FROM users));", "refused: a query in it reads rows that may be on other shards"},
-		{"tasks", "UPDATE tasks SET title = 'x' WHERE id = NEW.id;", "refused: it uses its own table, which is written by the time that other shards are asked"},
+		{
+			"tasks", "EXECUTE format('DELETE FROM countries WHERE id = %s', (SELECT count(*) FROM users));",
+			"refused: a query in it reads rows that may be on other shards",
+		},
+		{
+			"tasks", "UPDATE tasks SET title = 'x' WHERE id = NEW.id;",
+			"refused: it uses its own table, which is written by the time that other shards are asked",
+		},
 		{"countries", "INSERT INTO currencies (code) VALUES (NEW.code);", "errands: 1"},
-		{"countries", "UPDATE currencies SET code = 'x' RETURNING code INTO NEW.name;", `refused: it needs the result of a write of reference table "currencies"`},
+		{
+			"countries", "UPDATE currencies SET code = 'x' RETURNING code INTO NEW.name;",
+			`refused: it needs the result of a write of reference table "currencies"`,
+		},
 		{"countries", "DELETE FROM currencies; IF FOUND THEN RETURN NULL; END IF;", "refused: it asks how many rows a statement has changed; or single tables"},
 		{"countries", "DELETE FROM users; IF FOUND THEN RETURN NULL; END IF;", "refused: it asks how many rows a statement has changed"},
 		{"countries", "DELETE FROM users WHERE country = NEW.code;", "errands: 1"},
@@ -45,10 +60,16 @@ func TestDeferredStatements(t *testing.T) {
 		schema := snap.Schema
 		schema.Functions["pg_trigger_depth"] = topology.Function{Volatility: topology.Volatile, Builtin: true}
 		schema.Functions["format"] = topology.Function{Volatility: topology.Immutable, Builtin: true}
-		schema.Functions["f"] = topology.Function{Routines: []topology.Routine{{Schema: "public", Definition: "CREATE FUNCTION public.f()\n RETURNS trigger\n LANGUAGE plpgsql\nAS $function$BEGIN " + c.body + " RETURN NEW; END$function$\n"}}}
+		schema.Functions["f"] = topology.Function{Routines: []topology.Routine{{
+			Schema:     "public",
+			Definition: "CREATE FUNCTION public.f()\n RETURNS trigger\n LANGUAGE plpgsql\nAS $function$BEGIN " + c.body + " RETURN NEW; END$function$\n",
+		}}}
 		table := schema.Tables[topology.TableName{Schema: "public", Name: c.table}]
 		table.Triggers = true
-		table.Fires = []topology.Trigger{{Events: topology.OnDelete, Each: true, Before: true, Function: topology.TableName{Schema: "public", Name: "f"}, Language: "plpgsql", Source: c.body}}
+		table.Fires = []topology.Trigger{{
+			Events: topology.OnDelete, Each: true, Before: true, Function: topology.TableName{Schema: "public", Name: "f"},
+			Language: "plpgsql", Source: c.body,
+		}}
 		a := newAnalysis(nil, &Env{SearchPath: []string{"public"}, StdStrings: true}, "", nil)
 		a.schema = schema
 		a.triggering().fire(table, topology.OnDelete)
@@ -69,13 +90,13 @@ func TestDeferredStatements(t *testing.T) {
 }
 
 func TestDeferredText(t *testing.T) {
-	for told, want := range map[string]string{
+	for reported, want := range map[string]string{
 		`(x)`: "x",
 		`("DELETE FROM ""A b"" WHERE c = 'x\\y, (z)'")`:          `DELETE FROM "A b" WHERE c = 'x\y, (z)'`,
 		`("SELECT $2, $1, '$1', $3",'a'::text,"('b, c'::text)")`: "SELECT (('b, c'::text)), ('a'::text), '$1', $3",
 	} {
-		if got := DeferredText([]byte(told)); got != want {
-			t.Errorf("%s: got %s, want %s", told, got, want)
+		if got := DeferredText([]byte(reported)); got != want {
+			t.Errorf("%s: got %s, want %s", reported, got, want)
 		}
 	}
 }

@@ -96,7 +96,10 @@ func (c *cluster) sorted() []*topology.Table {
 	return list
 }
 
-var testTypes = map[uint32]string{shardkey.OIDInt8: "bigint", shardkey.OIDInt4: "integer", shardkey.OIDText: "text", shardkey.OIDUUID: "uuid", oidNumeric: "numeric", oidTimestamp: "timestamptz", 1042: "char(4)", shardkey.OIDVarchar: "varchar"}
+var testTypes = map[uint32]string{
+	shardkey.OIDInt8: "bigint", shardkey.OIDInt4: "integer", shardkey.OIDText: "text", shardkey.OIDUUID: "uuid",
+	oidNumeric: "numeric", oidTimestamp: "timestamptz", 1042: "char(4)", shardkey.OIDVarchar: "varchar",
+}
 
 func tableSQL(t *topology.Table) string {
 	return pgx.Identifier{t.Schema, t.Name}.Sanitize()
@@ -164,17 +167,17 @@ func (c *cluster) fill(t *testing.T, table *topology.Table, i int, rng *rand.Ran
 			}
 		}
 	}
-	marks := make([]string, len(values))
-	for j := range marks {
-		marks[j] = fmt.Sprintf("$%d::text::%s", j+1, testTypes[table.Columns[j].Type])
+	params := make([]string, len(values))
+	for j := range params {
+		params[j] = fmt.Sprintf("$%d::text::%s", j+1, testTypes[table.Columns[j].Type])
 		if table.Name == "facts" && j > 0 {
-			marks[j] = fmt.Sprintf("$%d", j+1)
+			params[j] = fmt.Sprintf("$%d", j+1)
 		}
 		if values[j] != nil {
 			values[j] = fmt.Sprint(values[j])
 		}
 	}
-	sql := "INSERT INTO " + tableSQL(table) + " VALUES (" + strings.Join(marks, ", ") + ")"
+	sql := "INSERT INTO " + tableSQL(table) + " VALUES (" + strings.Join(params, ", ") + ")"
 	mustExec(t, c.whole, sql, values...)
 	for i, conn := range c.shards {
 		twice := table.Kind.ByKey() && isForeign(c.snap, topology.ShardID(i), hash)
@@ -213,7 +216,8 @@ func (c *cluster) check(t *testing.T, sql string, params testParams) bool {
 		}
 	}
 	pieces, ok := c.pieces(t, tpl, args)
-	if !ok || len(tpl.Refusal.Unknown) > 0 || tpl.across.replicated != nil || tpl.movesRows(len(pieces)) || len(pieces) > 1 && (tpl.across.gather != nil && tpl.across.gather.Writes || tpl.InTurn() || tpl.across.steps != nil) || tpl.across.repartition != nil && (len(pieces) > 1 || tpl.Kind != Keyed) {
+	if !ok || len(tpl.Refusal.Unknown) > 0 || tpl.across.replicated != nil || tpl.movesRows(len(pieces)) || len(pieces) > 1 && (tpl.across.gather != nil &&
+		tpl.across.gather.Writes || tpl.InTurn() || tpl.across.steps != nil) || tpl.across.repartition != nil && (len(pieces) > 1 || tpl.Kind != Keyed) {
 		return false // or it takes a proxy: e2e/corpus has them
 	}
 	ctx := context.Background()
@@ -435,7 +439,8 @@ func undetermined(sql string) bool {
 	}
 	for _, word := range []string{
 		"random", "now()", "clock_", "set_config", "TABLESAMPLE", "pg_", "version()", "txid", "uuid_generate", "user_cache", "country_cache",
-		"information_schema", "shardproxy", "setseed", "INTO t", "currencies", "user_email", "do_things", "OF c", "audited", "NOT MATCHED BY SOURCE", "ON CONFLICT (email)", "projects LIMIT 5",
+		"information_schema", "shardproxy", "setseed", "INTO t", "currencies", "user_email", "do_things", "OF c", "audited", "NOT MATCHED BY SOURCE",
+		"ON CONFLICT (email)", "projects LIMIT 5",
 		"JOIN t ON p.creator_user_id = t.id", // never ends
 		"FROM countries c WHERE c.id = p.id", // a project meets several countries, and the server's plan chooses one
 	} {

@@ -34,7 +34,10 @@ func movingSnapshot(t *testing.T, rng *rand.Rand) *topology.Snapshot {
 	pairs := slices.SortedFunc(maps.Keys(ranges), func(a, b [2]string) int { return slices.Compare(a[:], b[:]) }) // a seed gives the same map each time
 	for i, pair := range pairs {
 		var err error
-		if snap, err = snap.Apply(topology.SetMoving{Moving: topology.Moving{ID: int64(i + 1), Source: pair[0], Target: pair[1], Ranges: ranges[pair]}}); err != nil {
+		if snap, err = snap.Apply(topology.SetMoving{Moving: topology.Moving{
+			ID: int64(i + 1), Source: pair[0], Target: pair[1],
+			Ranges: ranges[pair],
+		}}); err != nil {
 			t.Fatal(err)
 		}
 	}

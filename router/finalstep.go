@@ -174,7 +174,7 @@ func (b *finalStepper) pull() *pg.SelectStmt {
 func (b *finalStepper) last() *pg.SelectStmt {
 	s := proto.Clone(b.s).(*pg.SelectStmt)
 	s.WithClause, s.WhereClause, s.LockingClause = nil, nil, nil
-	s.FromClause = selectOf(fmt.Sprintf("SELECT FROM "+sourceMark+" AS "+rowsAlias, b.source)).FromClause
+	s.FromClause = selectOf(fmt.Sprintf("SELECT FROM "+sourcePlaceholder+" AS "+rowsAlias, b.source)).FromClause
 	return s
 }
 
@@ -237,7 +237,7 @@ func (b *finalStepper) rows() (*Gather, string) {
 	f := &Scan{Gives: GivesRows}
 	pull := proto.Clone(b.s).(*pg.SelectStmt)
 	final := b.last()
-	final.TargetList = selectOf(fmt.Sprintf("SELECT "+targetsMark, b.source)).TargetList
+	final.TargetList = selectOf(fmt.Sprintf("SELECT "+targetsPlaceholder, b.source)).TargetList
 	final.GroupClause, final.HavingClause, final.WindowClause, final.GroupDistinct = nil, nil, nil, false
 	plain := len(b.s.DistinctClause) > 0 && !distinctOn(b.s)
 	if plain {

@@ -79,7 +79,7 @@ func (f *Gather) noteRepeated() {
 			v := n.GetRangeVar()
 			for number := 0; number < len(f.sources) && v != nil; number++ {
 				// A query of WITH may have any source.
-				if v.Relname == fmt.Sprintf(sourceMark, number) || !strings.HasPrefix(v.Relname, ownPrefix) && f.tree.WithClause != nil {
+				if v.Relname == fmt.Sprintf(sourcePlaceholder, number) || !strings.HasPrefix(v.Relname, ownPrefix) && f.tree.WithClause != nil {
 					f.Scans[f.sources[number]].Repeated = true
 				}
 			}

@@ -151,6 +151,6 @@ func typedOutside(s *pg.SelectStmt) bool {
 
 // whole makes the Gather of a query that each of its shards runs as it stands.
 func (b *finalStepper) whole(gives string) (*Gather, string) {
-	final := selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, b.source, b.source))
+	final := selectOf(fmt.Sprintf("SELECT "+targetsPlaceholder+" FROM "+sourcePlaceholder+" AS "+rowsAlias, b.source, b.source))
 	return b.texts(&Scan{Gives: gives}, proto.Clone(b.s).(*pg.SelectStmt), final)
 }

@@ -45,8 +45,8 @@ type Column struct {
 const (
 	ownPrefix          = "shardproxy_"
 	rowsAlias          = ownPrefix + "rows" // the rows of a source
-	sourceMark         = ownPrefix + "source%d_"
-	targetsMark        = ownPrefix + "targets%d_"
+	sourcePlaceholder  = ownPrefix + "source%d_"
+	targetsPlaceholder = ownPrefix + "targets%d_"
 	ownedPlaceholder   = ownPrefix + "owned%d_"
 	columnAlias        = ownPrefix + "c%d_"
 	hiddenColumn       = ownPrefix + "h%d_"
@@ -118,7 +118,7 @@ func isSourceTable(v *pg.RangeVar) bool {
 // RowsOf returns the query that gives the rows of a source.
 func RowsOf(source int) *Text {
 	return &Text{
-		SQL:     fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, source, source),
+		SQL:     fmt.Sprintf("SELECT "+targetsPlaceholder+" FROM "+sourcePlaceholder+" AS "+rowsAlias, source, source),
 		Sources: []int{source}, reads: []sourceRef{{number: source, source: source}},
 	}
 }
@@ -131,7 +131,7 @@ func (t *Text) plain(name string, numbered bool) string {
 		if numbered {
 			rows += strconv.Itoa(ref.source + 1)
 		}
-		replacements = append(replacements, fmt.Sprintf(sourceMark, ref.number), rows, fmt.Sprintf(targetsMark, ref.number), "*")
+		replacements = append(replacements, fmt.Sprintf(sourcePlaceholder, ref.number), rows, fmt.Sprintf(targetsPlaceholder, ref.number), "*")
 	}
 	return strings.NewReplacer(replacements...).Replace(t.SQL)
 }
@@ -172,7 +172,7 @@ func sourceReplacements(ref sourceRef, columns []Column, table string, array fun
 	if table == "" {
 		table = "ROWS FROM (" + from.String() + ")"
 	}
-	return append(replacements, fmt.Sprintf(targetsMark, number), list.String(), fmt.Sprintf(sourceMark, number),
+	return append(replacements, fmt.Sprintf(targetsPlaceholder, number), list.String(), fmt.Sprintf(sourcePlaceholder, number),
 		"(SELECT "+source.String()+" FROM "+table+" AS u("+values.String()+"))")
 }
 

@@ -28,7 +28,7 @@ func (a *definer) Policy(v *pg.RangeVar, conditions ...*pg.Node) (changed bool) 
 			a.refuse(alone("the policy", "Ask for the caller's rows in a part that does not depend on the row: team_id IN (SELECT my_teams()). Or: "+hintAlone))
 			continue
 		}
-		written := around("COALESCE(true, '"+writtenMark+"'::pg_catalog.text IS NULL, $1)", &pg.Node{Node: n.Node})
+		written := around("COALESCE(true, '"+writtenLabel+"'::pg_catalog.text IS NULL, $1)", &pg.Node{Node: n.Node})
 		n.Node = pg.MakeBoolExprNode(pg.BoolExprType_AND_EXPR, append(conjuncts(stored), written), 0).Node
 		changed, a.cacheable = true, false
 	}

@@ -22,7 +22,7 @@ type PolicyValue struct {
 
 const (
 	policyValueFunction = "policy_value"
-	writtenMark         = "shardproxy:written" // stands in front of the condition as the application wrote it: see introspect.sql
+	writtenLabel        = "shardproxy:written" // stands in front of the condition as the application wrote it: see introspect.sql
 	asHex               = "pg_catalog.encode(pg_catalog.convert_to(CAST(%s AS pg_catalog.text), 'UTF8'), 'hex')"
 )
 
@@ -47,7 +47,7 @@ func (t *Template) AppliedPolicies() string {
 func withoutPolicyValues(condition *pg.Node, found func(name string, value *pg.Node)) *pg.Node {
 	return transformed(condition, func(n *pg.Node) (*pg.Node, bool) {
 		if args := n.GetCoalesceExpr().GetArgs(); len(args) == 3 {
-			if text, _ := textOf(args[1].GetNullTest().GetArg()); text == writtenMark {
+			if text, _ := textOf(args[1].GetNullTest().GetArg()); text == writtenLabel {
 				return args[0], true
 			}
 		}

@@ -65,18 +65,18 @@ func (r *Relocate) Reading(read, byDefault string) Text {
 	return number(strings.NewReplacer(rowPlace, r.place, keyDefault, "("+byDefault+")").Replace(read))
 }
 
-// arrayMark stands for an array of the proxy's own, with its number from 1.
-const arrayMark = ownPrefix + "a"
+// arrayPlaceholder stands for an array of the proxy's own, with its number from 1.
+const arrayPlaceholder = ownPrefix + "a"
 
 // number numbers the parameters of a text that the proxy has written.
 func number(sql string) Text {
 	w := pieceWriter{sql: sql, found: readParams(sql)}
 	w.copy(0, len(sql))
-	var marks []string
+	var replacements []string
 	for i := range 2 {
-		marks = append(marks, arrayMark+strconv.Itoa(i+1), "$"+strconv.Itoa(len(w.params)+i+1))
+		replacements = append(replacements, arrayPlaceholder+strconv.Itoa(i+1), "$"+strconv.Itoa(len(w.params)+i+1))
 	}
-	return Text{SQL: strings.NewReplacer(marks...).Replace(w.text.String()), Params: w.params}
+	return Text{SQL: strings.NewReplacer(replacements...).Replace(w.text.String()), Params: w.params}
 }
 
 // setsKey reads the assignment to the shard key in an UPDATE.
@@ -215,12 +215,8 @@ func (w *relocationWriter) read() *pg.Node {
 // textRows is a sub-query of rows of a table, which the first array holds as text.
 func textRows(table *topology.Table) string {
 	// OFFSET 0 keeps the text from being read once for each column.
-	return "(SELECT (q.r).* FROM (SELECT u.v::" + fullName(table) + " AS r FROM pg_catalog.unnest(" + arrayMark +
+	return "(SELECT (q.r).* FROM (SELECT u.v::" + table.SQL() + " AS r FROM pg_catalog.unnest(" + arrayPlaceholder +
 		"1::pg_catalog.text[]) AS u(v) OFFSET 0) AS q)"
-}
-
-func fullName(table *topology.Table) string {
-	return identifier(table.Schema) + "." + identifier(table.Name)
 }
 
 // insert writes the rows as the UPDATE makes them: its SET is read by the server as it would be there.
@@ -263,7 +259,7 @@ func (w *relocationWriter) insert() *pg.Node {
 
 // found gives the condition that selects the rows that were read.
 func (w *relocationWriter) found() *pg.Node {
-	const tables, rows = arrayMark + "1::pg_catalog.text[]", arrayMark + "2::pg_catalog.text[]"
+	const tables, rows = arrayPlaceholder + "1::pg_catalog.text[]", arrayPlaceholder + "2::pg_catalog.text[]"
 	name := identifier(w.name)
 	return exprOf("%s.ctid = ANY (%s::pg_catalog.tid[]) AND (%s.tableoid, %s.ctid) IN (SELECT u.o::pg_catalog.oid, u.c::pg_catalog.tid"+
 		" FROM ROWS FROM (pg_catalog.unnest(%s), pg_catalog.unnest(%s)) AS u(o, c))",

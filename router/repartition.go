@@ -349,7 +349,7 @@ func (a *repartitioner) insertsInPages(s *pg.InsertStmt, t *Template) bool {
 // write turns the INSERT of one row into that of many.
 func (f *Repartition) write(s *pg.InsertStmt) *Error {
 	s = proto.Clone(s).(*pg.InsertStmt)
-	rows := selectOf(fmt.Sprintf("SELECT FROM "+sourceMark+" AS "+rowsAlias, 0))
+	rows := selectOf(fmt.Sprintf("SELECT FROM "+sourcePlaceholder+" AS "+rowsAlias, 0))
 	for _, cell := range s.SelectStmt.GetSelectStmt().ValuesLists[0].GetList().Items {
 		value := transformed(cell, func(n *pg.Node) (*pg.Node, bool) {
 			if p := n.GetParamRef(); p != nil && int(p.Number) > f.given {

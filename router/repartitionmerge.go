@@ -92,7 +92,7 @@ func (a *repartitioner) makeMergeRepartition(s *pg.MergeStmt) (*Repartition, *Er
 	case !a.mergeLocated(f, s, source):
 		return nil, noRepartition("more than its key decides what is done with it", hintByRow)
 	}
-	s = a.merging.from(s, selectOf(fmt.Sprintf("SELECT "+targetsMark+" FROM "+sourceMark+" AS "+rowsAlias, 0, 0)))
+	s = a.merging.from(s, selectOf(fmt.Sprintf("SELECT "+targetsPlaceholder+" FROM "+sourcePlaceholder+" AS "+rowsAlias, 0, 0)))
 	f.Params = renumber(s)
 	var ok bool
 	if f.SQL, ok = sqltree.Deparse(&pg.Node{Node: &pg.Node_MergeStmt{MergeStmt: s}}); !ok {

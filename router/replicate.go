@@ -35,7 +35,7 @@ func (a *placer) replay(n *pg.Node) (hint string) {
 	table, view := a.writtenTable(target, fires(n))
 	if !a.itself || a.oneRow || len(a.copies) != 1 || table != a.copies[0] || a.t.Traits.First || a.t.State.Pin ||
 		a.t.State.CallsSetConfig() || len(a.t.Refusal.Unknown) > 0 ||
-		!a.env.StdStrings || a.newer || strings.Contains(strings.ToLower(a.sql), arrayMark) {
+		!a.env.StdStrings || a.newer || strings.Contains(strings.ToLower(a.sql), arrayPlaceholder) {
 		return give
 	}
 	if hint = a.triggering().copiable(table, fires(n)); hint != "" {
@@ -129,7 +129,7 @@ func (op *Replicate) forText(p *planning) (Op, *Error) {
 	byText := n.GetInsertStmt() == nil && !keepsPrimary(table, set)
 	if byText { // no other transaction may change rows between the look for a text and the write
 		rows, same = rowsByText(table), "t.tableoid = x."+ownPrefix+"table AND t.ctid = x."+ownPrefix+"at"
-		lock = "LOCK TABLE " + fullName(table) + " IN SHARE ROW EXCLUSIVE MODE"
+		lock = "LOCK TABLE " + table.SQL() + " IN SHARE ROW EXCLUSIVE MODE"
 	}
 	switch v := n.GetNode().(type) {
 	case *pg.Node_InsertStmt:
@@ -140,13 +140,13 @@ func (op *Replicate) forText(p *planning) (Op, *Error) {
 			row = joinOld(v.UpdateStmt, table, identifier(name))
 		}
 		v.UpdateStmt.ReturningList = append(v.UpdateStmt.ReturningList, row...)
-		others = "UPDATE " + fullName(table) + " AS t SET " + setAll(table, "x") + " FROM " + rows + " AS x WHERE " + same
+		others = "UPDATE " + table.SQL() + " AS t SET " + setAll(table, "x") + " FROM " + rows + " AS x WHERE " + same
 	case *pg.Node_DeleteStmt:
 		if byText {
 			row = sqltree.Parse("SELECT ARRAY[ROW(" + identifier(name) + ".*)::pg_catalog.text]::pg_catalog.text").GetSelectStmt().TargetList
 		}
 		v.DeleteStmt.ReturningList = append(v.DeleteStmt.ReturningList, row...)
-		others = "DELETE FROM " + fullName(table) + " AS t USING " + rows + " AS x WHERE " + same
+		others = "DELETE FROM " + table.SQL() + " AS t USING " + rows + " AS x WHERE " + same
 	}
 	first, ok := sqltree.Deparse(n)
 	if !ok {
@@ -163,7 +163,7 @@ func joinOld(s *pg.UpdateStmt, table *topology.Table, name string) []*pg.Node {
 	const old = ownPrefix + "old"
 	join := sqltree.Parse(fmt.Sprintf("SELECT %[1]s.*, ARRAY[%[2]s_row, ROW(%[1]s.*)::pg_catalog.text]::pg_catalog.text "+
 		"FROM (SELECT o.tableoid, o.ctid, ROW(o.*)::pg_catalog.text FROM %[3]s AS o) AS %[2]s(%[2]s_table, %[2]s_at, %[2]s_row) "+
-		"WHERE %[1]s.tableoid = %[2]s_table AND %[1]s.ctid = %[2]s_at", name, old, fullName(table))).GetSelectStmt()
+		"WHERE %[1]s.tableoid = %[2]s_table AND %[1]s.ctid = %[2]s_at", name, old, table.SQL())).GetSelectStmt()
 	for i, n := range s.ReturningList {
 		if isBareStar(n) {
 			s.ReturningList[i] = join.TargetList[0]
@@ -182,7 +182,7 @@ func rowsByText(table *topology.Table) string {
 		"SELECT (w.r).*, o.of AS %[3]stable, o.at AS %[3]sat FROM w JOIN (SELECT q.*, pg_catalog.row_number() OVER (PARTITION BY q.was) AS n "+
 		"FROM (SELECT k.tableoid, k.ctid, ROW(k.*)::pg_catalog.text FROM %[1]s AS k) AS q(of, at, was)"+
 		" WHERE q.was IN (SELECT w.was FROM w)) AS o USING (was, n))",
-		fullName(table), arrayMark, ownPrefix)
+		table.SQL(), arrayPlaceholder, ownPrefix)
 }
 
 func replayInsert(table *topology.Table, upsert bool) string {
@@ -192,7 +192,7 @@ func replayInsert(table *topology.Table, upsert bool) string {
 			columns, values = append(columns, identifier(c.Name)), append(values, "x."+identifier(c.Name))
 		}
 	}
-	sql := "INSERT INTO " + fullName(table) + " (" + strings.Join(columns, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " +
+	sql := "INSERT INTO " + table.SQL() + " (" + strings.Join(columns, ", ") + ") OVERRIDING SYSTEM VALUE SELECT " +
 		strings.Join(values, ", ") + " FROM " + textRows(table) + " AS x"
 	if !upsert {
 		return sql

@@ -401,10 +401,11 @@ func (b *stepper) reads(n *pg.Node) []*topology.Table {
 	return inner.t.Tables
 }
 
-// unknownRows replaces the marks of all steps by rows of which nothing is known.
-func (b *stepper) unknownRows() (marks []string) {
+// unknownRows replaces the placeholders of all steps by rows of which nothing is known.
+func (b *stepper) unknownRows() (replacements []string) {
 	for i := range b.made.List {
-		marks = append(marks, fmt.Sprintf(sourceMark, i), "pg_catalog.json_populate_recordset(NULL::pg_catalog.record, NULL)", fmt.Sprintf(targetsMark, i), "*")
+		replacements = append(replacements, fmt.Sprintf(sourcePlaceholder, i), "pg_catalog.json_populate_recordset(NULL::pg_catalog.record, NULL)",
+			fmt.Sprintf(targetsPlaceholder, i), "*")
 	}
-	return marks
+	return replacements
 }

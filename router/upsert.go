@@ -96,7 +96,7 @@ func (t *Template) Seek(sql string) (*Seek, *Error) {
 		return nil, failed
 	}
 	s, made := t.across.seeking, &Seek{}
-	table := fullName(s.table)
+	table := s.table.SQL()
 	typed, columns, same := []string{"-1"}, []string{}, []string{} // the first row gives the values the types of the columns
 	for i, name := range s.columns {
 		typed = append(typed, "(NULL::"+table+")."+identifier(name))

@@ -93,8 +93,16 @@ func TestCopySplit(t *testing.T) {
 		{"no last line end", textCopy(), "x\t1\ty\nx\t2\ty", []copiedRow{{key(1), "x\t1\ty\n"}, {key(2), "x\t2\ty"}}, ""},
 		{"CRLF", textCopy(), "x\t1\ty\r\nx\t2\ty\r\n", []copiedRow{{key(1), "x\t1\ty\r\n"}, {key(2), "x\t2\ty\r\n"}}, ""},
 		{"CR", textCopy(), "x\t1\ty\rx\t2\ty\r", []copiedRow{{key(1), "x\t1\ty\r"}, {key(2), "x\t2\ty\r"}}, ""},
-		{"escapes", withText(textCopy()), "a\\\tb\t\\x41\\101\\t\\\\\\q\\N\\\n.\tb\n", []copiedRow{{text("AA\t\\qN\n."), "a\\\tb\t\\x41\\101\\t\\\\\\q\\N\\\n.\tb\n"}}, ""},
-		{"escapes of control characters", withText(textCopy()), "a\t\\b\\f\\n\\r\\v\\x\\7\\1011\tb\n", []copiedRow{{text("\b\f\n\r\vx\aA1"), "a\t\\b\\f\\n\\r\\v\\x\\7\\1011\tb\n"}}, ""},
+		{
+			"escapes", withText(textCopy()), "a\\\tb\t\\x41\\101\\t\\\\\\q\\N\\\n.\tb\n",
+			[]copiedRow{{text("AA\t\\qN\n."), "a\\\tb\t\\x41\\101\\t\\\\\\q\\N\\\n.\tb\n"}},
+			"",
+		},
+		{
+			"escapes of control characters", withText(textCopy()), "a\t\\b\\f\\n\\r\\v\\x\\7\\1011\tb\n",
+			[]copiedRow{{text("\b\f\n\r\vx\aA1"), "a\t\\b\\f\\n\\r\\v\\x\\7\\1011\tb\n"}},
+			"",
+		},
 		{"null elsewhere", textCopy(), "\\N\t1\t\\N\n", []copiedRow{{key(1), "\\N\t1\t\\N\n"}}, ""},
 		{"end mark", textCopy(), "x\t1\ty\n\\.\nx\t2\ty\n", []copiedRow{{key(1), "x\t1\ty\n"}}, ""},
 		{"end mark behind a row", textCopy(), "x\t1\ty\nx\t2\ty\\.\nrest", []copiedRow{{key(1), "x\t1\ty\n"}, {key(2), "x\t2\ty\\.\n"}}, ""},
@@ -115,8 +123,16 @@ func TestCopySplit(t *testing.T) {
 		{"csv quote without end", csvCopy(), "\"x,1,y\n", []copiedRow{{0, "\"x,1,y\n"}}, ""},
 		{"binary", binaryCopy(), binaryData("x", int64(1), nil), []copiedRow{{key(1), quoted(binaryRow("x", int64(1), nil))}}, binaryHead},
 		{"binary, wrong length", binaryCopy(), binaryData("x", "abc", nil), []copiedRow{{0, quoted(binaryRow("x", "abc", nil)[:14])}}, binaryHead},
-		{"binary without trailer", binaryCopy(), binaryHead + binaryRow(nil, int64(-1), "y"), []copiedRow{{key(-1), quoted(binaryRow(nil, int64(-1), "y"))}}, binaryHead},
-		{"binary with extension", binaryCopy(), extendedHead + binaryRow("x", int64(1), nil), []copiedRow{{key(1), quoted(binaryRow("x", int64(1), nil))}}, extendedHead},
+		{
+			"binary without trailer", binaryCopy(), binaryHead + binaryRow(nil, int64(-1), "y"),
+			[]copiedRow{{key(-1), quoted(binaryRow(nil, int64(-1), "y"))}},
+			binaryHead,
+		},
+		{
+			"binary with extension", binaryCopy(), extendedHead + binaryRow("x", int64(1), nil),
+			[]copiedRow{{key(1), quoted(binaryRow("x", int64(1), nil))}},
+			extendedHead,
+		},
 	} {
 		for _, chunk := range []int{1, 2, 3, 7, 1000} {
 			rows, header, err := splitCopy(c.stmt, c.data, chunk)
@@ -297,7 +313,8 @@ func TestCopyTrailer(t *testing.T) {
 
 func TestSafeEncoding(t *testing.T) {
 	for name, want := range map[string]bool{
-		"UTF8": true, "utf-8": true, "UNICODE": true, "SQL_ASCII": true, "LATIN1": true, "iso_8859_15": false, "ISO-8859-15": true, "WIN1252": true, "EUC_JP": true, "KOI8R": true,
+		"UTF8": true, "utf-8": true, "UNICODE": true, "SQL_ASCII": true, "LATIN1": true, "iso_8859_15": false, "ISO-8859-15": true, "WIN1252": true,
+		"EUC_JP": true, "KOI8R": true,
 		"SJIS": false, "BIG5": false, "GBK": false, "UHC": false, "JOHAB": false, "GB18030": false, "SHIFT_JIS_2004": false, "": false, "nonsense": false,
 	} {
 		if name == "iso_8859_15" {
@@ -328,10 +345,19 @@ func TestCopySplitAgreesWithServer(t *testing.T) {
 		stmt   *Layout
 		pieces []string
 	}{
-		{"COPY t FROM STDIN", withText(textCopy()), []string{"a", "\t", "\t", "\t", "\n", "\n", "\\", "\\N", "\\x41", "\\101", "\\n", "\\.", "x\ty\tz\n", "x\ty\tz\n", "x\tw\tz\n", "é", "\\\n"}},
+		{
+			"COPY t FROM STDIN", withText(textCopy()),
+			[]string{"a", "\t", "\t", "\t", "\n", "\n", "\\", "\\N", "\\x41", "\\101", "\\n", "\\.", "x\ty\tz\n", "x\ty\tz\n", "x\tw\tz\n", "é", "\\\n"},
+		},
 		{"COPY t FROM STDIN", withText(textCopy()), []string{"x\ty\tz\r\n", "x\tw\tz\r\n", "\r", "\n", "\\\r", "\\.", "a\tb"}},
-		{"COPY t FROM STDIN (FORMAT csv)", withText(csvCopy()), []string{"a", ",", ",", ",", "\n", "\"", "\"", "\"\"", "\\", "\\.", "x,y,z\n", "x,w,z\n", "x,\"\",z\n", "\"a\nb\",c,d\n", "\r"}},
-		{"COPY t FROM STDIN (FORMAT csv, ESCAPE '\\')", escaped, []string{"a", ",", ",", "\n", "\"", "\"", "\\\"", "\\\\", "\\", "x,y,z\n", "x,\"w\\\"\",z\n", "\\.\n"}},
+		{
+			"COPY t FROM STDIN (FORMAT csv)", withText(csvCopy()),
+			[]string{"a", ",", ",", ",", "\n", "\"", "\"", "\"\"", "\\", "\\.", "x,y,z\n", "x,w,z\n", "x,\"\",z\n", "\"a\nb\",c,d\n", "\r"},
+		},
+		{
+			"COPY t FROM STDIN (FORMAT csv, ESCAPE '\\')", escaped,
+			[]string{"a", ",", ",", "\n", "\"", "\"", "\\\"", "\\\\", "\\", "x,y,z\n", "x,\"w\\\"\",z\n", "\\.\n"},
+		},
 		{"COPY t FROM STDIN (FORMAT csv, FORCE_NULL (k), FORCE_NOT_NULL (k))", forced, []string{"a,,b\n", "a,\"\",b\n", "a,\"x\",b\n", "a,x,b\n"}},
 		{"COPY t FROM STDIN (FORMAT csv, HEADER)", headed, []string{"a,k,b\n", "x,y,z\n", "\"k\n\"", ",", "\n", "\"", "x,w,z\n"}},
 	}

@@ -41,7 +41,7 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 		p.Change.Instead = p.deparse(&pg.Node{Node: &pg.Node_AlterTableStmt{AlterTableStmt: s}})
 	}
 	p.leaveParent(s, table)
-	if kind, _, _, _ := p.schema.Rules.Place(d.name, d.columns); table != chosen && kind.Replicated() { // without a mark, it may get a new choice
+	if kind, _, _, _ := p.schema.Rules.Place(d.name, d.columns); table != chosen && kind.Replicated() { // without a placement comment, it may get a new choice
 		p.Change.PlacementComment = &PlacementComment{d.name, ""}
 	}
 	if e := p.Change.Extends; e != nil {
@@ -62,7 +62,7 @@ func (p *Planner) alterTable(s *pg.AlterTableStmt) {
 			"Change the type of the shard key by a statement of its own.")
 	case table.Kind.ByKey() && table.Problem == "" && !slices.ContainsFunc(d.columns, kept):
 		p.dropKey(table, d)
-	case p.Change.Placement != nil: // the change of the placement sets its marks
+	case p.Change.Placement != nil: // the change of the placement sets its comments
 	case table.Placed() && (p.Change.Extends == nil || !p.Change.Extends.Shards):
 		p.samePlacement(table, d)
 	}

@@ -34,7 +34,7 @@ func Placed(schema *topology.Schema, name topology.TableName) (notice string, re
 // CreateAs plans the table that CREATE TABLE AS or SELECT INTO makes. Its columns are not known before it exists.
 func (p *Planner) CreateAs(s *pg.CreateTableAsStmt) {
 	if name := p.analysis.NewName(s.Into.Rel); p.schema.Rules.SingleSchema(name.Schema) && p.schema.MayChoose(name) {
-		p.markSingle(&definition{name: name, kind: topology.Single}, nil)
+		p.commentSingle(&definition{name: name, kind: topology.Single}, nil)
 	}
 }
 

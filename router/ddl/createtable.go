@@ -65,7 +65,7 @@ func (p *Planner) createTable(s *pg.CreateStmt) {
 	case !p.placeNew(d, parent):
 		return
 	}
-	p.markSingle(d, parent)
+	p.commentSingle(d, parent)
 	p.Change.Create.New = !s.IfNotExists
 	for _, n := range s.TableElts {
 		if c := n.GetColumnDef(); c != nil {
@@ -223,7 +223,7 @@ func FallbackNotice(table, column, why, key string) string {
 	return "column " + quoteName(column) + " cannot be a shard key, as " + why + ". So table " + quoteName(table) + " " + place
 }
 
-// placeAt gives a new table a mark for the shard key, or for a reference table if key is "".
+// placeAt gives a new table a placement comment for the shard key, or for a reference table if key is "".
 func (p *Planner) placeAt(d *definition, key string) {
 	d.place(key)
 	at := slices.IndexFunc(d.columns, func(c topology.Column) bool { return c.Name == key })

@@ -173,12 +173,12 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 		}
 	}
 	change.To.Key, _ = p.schema.Fallback(d.name, d.columns, d.reset)
-	mark := topology.PlacementCommentOf(change.To.Key)
+	comment := topology.PlacementCommentOf(change.To.Key)
 	if change.To.Key == "" && p.schema.Levels.ByOwners && p.schema.Open(table) {
 		if key := p.schema.Chooser().ChooseInstead(table); !slices.Contains(d.reset, key) {
 			change.To.Key = key
 		}
-		mark = p.schema.SuggestedComment(table, change.To)
+		comment = p.schema.SuggestedComment(table, change.To)
 	}
 	notice := FallbackNotice(table.Name, d.key, "a foreign key resets it", change.To.Key)
 	if home := p.schema.ColocationColumn(table); change.To.Key == "" && home != "" && len(s.Cmds) == 1 && !slices.Contains(d.reset, home) {
@@ -187,7 +187,7 @@ func (p *Planner) placeByKeys(s *pg.AlterTableStmt, table *topology.Table, d *de
 		}
 	}
 	d.place(change.To.Key)
-	p.Change.PlacementComment = &PlacementComment{d.name, mark}
+	p.Change.PlacementComment = &PlacementComment{d.name, comment}
 	if !table.Chosen() {
 		p.warn(notice)
 	}
@@ -234,7 +234,7 @@ func (p *Planner) deferParent(s *pg.AlterTableStmt, table *topology.Table, d *de
 }
 
 // samePlacement keeps the rows of a table on their shards when its definition becomes d.
-// If the rules for shard keys would then place them elsewhere, the table gets a mark.
+// If the rules for shard keys would then place them elsewhere, the table gets a placement comment.
 func (p *Planner) samePlacement(table *topology.Table, d *definition) {
 	if table.Parent == (topology.TableName{}) && !table.Settled && table.Problem == "" {
 		p.keepPlacement(table, d)
@@ -242,19 +242,19 @@ func (p *Planner) samePlacement(table *topology.Table, d *definition) {
 }
 
 func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
-	mark := topology.PlacementCommentOf(d.key)
-	if d.kind.OnFirstShard() { // it keeps its mark: see markSingle
-		mark = topology.SingleComment
+	comment := topology.PlacementCommentOf(d.key)
+	if d.kind.OnFirstShard() { // it keeps its placement comment: see commentSingle
+		comment = topology.SingleComment
 	} else if table.Chosen() {
-		mark = topology.ChosenComment(d.key)
+		comment = topology.ChosenComment(d.key)
 	}
 	kind, key, _, err := p.schema.Rules.Place(d.name, d.columns)
-	// Without its mark, the schema could suggest another placement.
-	ordered := p.schema.Levels.ByOwners && mark == table.PlacementComment && d.name == table.TableName && !table.Chosen()
+	// Without its placement comment, the schema could suggest another placement.
+	ordered := p.schema.Levels.ByOwners && comment == table.PlacementComment && d.name == table.TableName && !table.Chosen()
 	if err == nil && !ordered && kind == d.kind && (kind.ByKey() || table.PlacementComment == "") && (key < 0 || d.columns[key].Name == d.key) {
-		mark = ""
+		comment = ""
 	}
-	if mark == table.PlacementComment {
+	if comment == table.PlacementComment {
 		return
 	}
 	if hint := "Run first: shardctl fence install"; !table.Fenced || p.result.Scope != Atomic {
@@ -263,5 +263,5 @@ func (p *Planner) keepPlacement(table *topology.Table, d *definition) {
 		}
 		p.refuse("the rules for shard keys would then place table "+quoteName(table.Name)+" elsewhere than its rows are", hint)
 	}
-	p.Change.PlacementComment = &PlacementComment{d.name, mark}
+	p.Change.PlacementComment = &PlacementComment{d.name, comment}
 }

@@ -6,9 +6,9 @@ import (
 	"shardproxy/topology"
 )
 
-// markSingle gives a new single table its mark, and also any other table in a schema for single tables. Without a mark it would have no fence when the
-// schema is read next, and count as topology.Table.Unshared.
-func (p *Planner) markSingle(d *definition, parent *topology.Table) {
+// commentSingle gives a new single table its placement comment, and also any other table in a schema for single tables. Without the comment
+// it would have no fence when the schema is read next, and count as topology.Table.Unshared.
+func (p *Planner) commentSingle(d *definition, parent *topology.Table) {
 	switch {
 	case p.Change.PlacementComment != nil || p.schema.Tables[d.name] != nil:
 	case d.kind.OnFirstShard():
