@@ -69,10 +69,7 @@ func startKit(t *testing.T, pg *pgtest.Server, change ...func(*cluster.Config)) 
 // kitConfig is that of a proxy before shards.
 func kitConfig(t *testing.T, super string, shards []topology.Shard) cluster.Config {
 	t.Helper()
-	rule, err := wire.ParseRule("host all all all trust")
-	if err != nil {
-		t.Fatal(err)
-	}
+	rule := wire.Rule{Type: wire.ConnHost, Databases: []string{"all"}, Users: []string{"all"}, Method: wire.MethodTrust}
 	noTLS, err := wire.LoadClientTLS(wire.ClientTLSFiles{Mode: wire.SSLDisable})
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 )
 
 // Drawn is a unique index without the shard key that can do without entries, because the default of its column never makes a value twice: it is a number of
-// one sequence, or a random uuid. Below LevelFlat it has none, nor in a table that SparesIDEntries. While it lacks entries, each value that a statement gives
+// one sequence, or a random uuid. It has none in a table that SparesIDEntries. While it lacks entries, each value that a statement gives
 // is compared with the rows of all other shards. A trigger reports such values.
 type Drawn struct {
 	Table  *Table

@@ -15,7 +15,7 @@ func (s *Snapshot) MayHandOver(shard ShardID) bool {
 	return shard == 0 && s.Shards[0].State == ShardDraining && len(s.Moving()) == 0
 }
 
-// RemoveFirstShard is RemoveShard for the first shard, after the second one has got its sequences and single tables. Proxies below LevelWaves cannot read it.
+// RemoveFirstShard is RemoveShard for the first shard, after the second one has got its sequences and single tables.
 type RemoveFirstShard struct {
 	Name string
 	At   Epoch // the only map that it may change: a later one has let clients use the first shard again

@@ -31,15 +31,6 @@ const (
 	MethodCert     Method = "cert" // the certificate's common name is the user
 )
 
-// ParseMethod returns the method with this name.
-func ParseMethod(s string) (Method, error) {
-	switch m := Method(s); m {
-	case MethodTrust, MethodReject, MethodPassword, MethodMD5, MethodSCRAM, MethodCert:
-		return m, nil
-	}
-	return "", fmt.Errorf("unknown authentication method %q: trust, reject, password, md5, scram-sha-256 or cert", s)
-}
-
 const (
 	passwordMax    = 65_535 // PostgreSQL's PG_MAX_AUTH_TOKEN_LENGTH
 	saslMax        = 1_024  // PostgreSQL's PG_MAX_SASL_MESSAGE_LENGTH

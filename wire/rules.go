@@ -1,11 +1,9 @@
 package wire
 
 import (
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 )
 
 // ConnType is the kind of connection that a Rule is for, named as in pg_hba.conf.
@@ -64,58 +62,6 @@ func (r *Rule) matches(st *Startup, unix bool, addr netip.Addr) bool {
 	return slices.ContainsFunc(r.Databases, func(d string) bool {
 		return d == database || d == "all" || d == "sameuser" && database == user
 	}) && slices.ContainsFunc(r.Users, func(u string) bool { return u == user || u == "all" })
-}
-
-// ParseRule parses a line like those of pg_hba.conf: `local DATABASE USER METHOD` or `host DATABASE USER ADDRESS
-// METHOD` (also hostssl, hostnossl). Databases and users may be lists with commas. The address is an IP, a CIDR or
-// "all".
-func ParseRule(line string) (Rule, error) {
-	fields := strings.Fields(line)
-	want := 5
-	if len(fields) > 0 && ConnType(fields[0]) == ConnLocal {
-		want = 4
-	}
-	if len(fields) != want {
-		return Rule{}, fmt.Errorf("%q has %d fields, not %d: local DATABASE USER METHOD, or host DATABASE USER ADDRESS METHOD",
-			line, len(fields), want)
-	}
-	rule := Rule{
-		Type:      ConnType(fields[0]),
-		Databases: strings.Split(fields[1], ","),
-		Users:     strings.Split(fields[2], ","),
-	}
-	var err error
-	switch rule.Type {
-	case ConnLocal:
-	case ConnHost, ConnHostSSL, ConnHostNoSSL:
-		if rule.Address, err = parsePrefix(fields[3]); err != nil {
-			return Rule{}, err
-		}
-	default:
-		return Rule{}, fmt.Errorf("%q is not local, host, hostssl or hostnossl", fields[0])
-	}
-	if rule.Method, err = ParseMethod(fields[want-1]); err != nil {
-		return Rule{}, err
-	}
-	if rule.Method == MethodCert && rule.Type != ConnHostSSL {
-		return Rule{}, fmt.Errorf("method cert needs a rule of type hostssl, not %s", rule.Type)
-	}
-	return rule, nil
-}
-
-func parsePrefix(s string) (netip.Prefix, error) {
-	if s == "all" {
-		return netip.Prefix{}, nil
-	}
-	if addr, err := netip.ParseAddr(s); err == nil {
-		addr = addr.Unmap()
-		return netip.PrefixFrom(addr, addr.BitLen()), nil
-	}
-	prefix, err := netip.ParsePrefix(s)
-	if err != nil {
-		return netip.Prefix{}, fmt.Errorf("address %q is neither an IP, a CIDR nor \"all\"", s)
-	}
-	return prefix, nil
 }
 
 // addrOf returns the IP address of a peer, the zero value if it has none.

@@ -3,7 +3,6 @@ package wire
 import (
 	"net"
 	"net/netip"
-	"strings"
 	"testing"
 )
 
@@ -49,25 +48,6 @@ func TestRulesMatch(t *testing.T) {
 		got, ok := rules.Match(st, c.remote)
 		if got != c.want || ok != (c.want != "") {
 			t.Errorf("Match of %s on %s from %v (TLS %v) = %q, %v, want %q", c.user, c.database, c.remote, c.tls, got, ok, c.want)
-		}
-	}
-}
-
-func TestParseRuleRefuses(t *testing.T) {
-	for line, want := range map[string]string{
-		"":                                  "0 fields, not 5",
-		"local all all all trust":           "5 fields, not 4",
-		"host all all trust":                "4 fields, not 5",
-		"tcp all all all trust":             `"tcp" is not`,
-		"host all all 10.0.0.0/33 trust":    "10.0.0.0/33",
-		"host all all example.com trust":    "example.com",
-		"host all all all gss":              "gss",
-		"host all all all cert":             "needs a rule of type hostssl",
-		"local all all cert":                "needs a rule of type hostssl",
-		"host all all all trust clientcert": "6 fields",
-	} {
-		if rule, err := ParseRule(line); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("ParseRule(%q) = %+v, %v, want %q", line, rule, err, want)
 		}
 	}
 }

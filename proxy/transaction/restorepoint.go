@@ -35,7 +35,7 @@ type PointRequest struct {
 	Name string
 	// WholeSeconds gives times without a fraction. Commits over several shards then wait for up to two seconds.
 	WholeSeconds bool
-	// ByServer uses one connection for all shards of a server. It needs topology.LevelWaves: see serverbarrier.go.
+	// ByServer uses one connection for all shards of a server: see serverbarrier.go.
 	ByServer bool
 	// Catalog runs f with a connection to the catalog; nil: there is none.
 	Catalog func(ctx context.Context, f func(inspect.Query) error) error

@@ -458,7 +458,7 @@ func tell(ctx context.Context, query inspect.Query, sql string) (reported []Entr
 	}
 	for more := true; more && err == nil; {
 		var rows [][]string
-		if rows, err = query(ctx, Reported(false)); err == nil {
+		if rows, err = query(ctx, reportedSQL); err == nil {
 			more = rows[0][1] == "t"
 			reported, err = ReadReport(reported, []byte(rows[0][0]), false)
 		}

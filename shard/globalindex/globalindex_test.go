@@ -84,7 +84,7 @@ func (s *shard) told(sql string) string {
 func (s *shard) changes() (list []EntryChange) {
 	s.Helper()
 	for more := true; more; {
-		row := s.run(Reported(false))[0]
+		row := s.run(reportedSQL)[0]
 		var err error
 		if list, err = ReadReport(list, []byte(row[0]), false); err != nil {
 			s.Fatalf("ReadTold(%.200q) = %v, want no error", row[0], err)

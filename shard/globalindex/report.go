@@ -12,14 +12,8 @@ import (
 	"shardproxy/topology"
 )
 
-// Reported returns the query that fetches a shard's report: the text for ReadReport, and whether more follows.
-// foreign says that the client's encoding differs from the shards', and may lack characters of the entries. The text then comes in hexadecimal digits.
-func Reported(foreign bool) string {
-	if foreign {
-		return "SELECT pg_catalog.encode(pg_catalog.convert_to(told, pg_catalog.getdatabaseencoding()), 'hex'), more FROM shardproxy_index.told()"
-	}
-	return "SELECT told, more FROM shardproxy_index.told()"
-}
+// reportedSQL fetches a shard's report: the text for ReadReport, and whether more follows.
+const reportedSQL = "SELECT told, more FROM shardproxy_index.told()"
 
 // ReportRequest says what a shard is to do beside its report. For a long report it only checks the keys.
 type ReportRequest struct {
@@ -31,7 +25,7 @@ type ReportRequest struct {
 	GID, Participant string
 }
 
-// Report is like Reported, and also does what the request asks for. ParseReport reads its row.
+// Report returns the call that fetches a shard's report. ParseReport reads its row. With Foreign the text comes in hexadecimal digits.
 func (c Caller) Report(r ReportRequest) Call {
 	columns := "*"
 	if c.Foreign {
@@ -48,7 +42,7 @@ func (c Caller) Report(r ReportRequest) Call {
 	}
 }
 
-// Report is the answer to Reported or Caller.Report.
+// Report is the answer to Caller.Report.
 type Report struct {
 	Changes []EntryChange
 	More    bool // another part follows
@@ -56,16 +50,16 @@ type Report struct {
 	Late    bool // the shard has written entries of a DEFERRABLE constraint: see Defer
 	Decided bool // it has recorded the decision
 
-	XID, History string // of the transaction; "" if it has no id. Only Caller.Report gives them
+	XID, History string // of the transaction; "" if it has no id
 }
 
-// ParseReport reads the row of Reported or Caller.Report.
+// ParseReport reads the row of Caller.Report.
 func ParseReport(row []string, foreign bool) (r Report, err error) {
-	if len(row) != 2 && len(row) != 6 {
+	if len(row) != 6 {
 		return r, errReport
 	}
 	r.More = row[1] == "t"
-	if r.Changes, err = ReadReport(nil, []byte(row[0]), foreign); err != nil || len(row) == 2 {
+	if r.Changes, err = ReadReport(nil, []byte(row[0]), foreign); err != nil {
 		return r, err
 	}
 	hides, done := row[2], row[3]
@@ -108,7 +102,7 @@ const (
 // errReport is the error for a malformed report.
 var errReport = errors.New("a shard tells changes of unique values in a form that is not known")
 
-// ReadReport appends the changes in a text of Reported to list. The changes share memory with that text.
+// ReadReport appends the changes in the text of a report to list. The changes share memory with that text.
 // If foreign is true, the text and the resulting entries are in hexadecimal digits.
 func ReadReport(list []EntryChange, report []byte, foreign bool) ([]EntryChange, error) {
 	if foreign {
