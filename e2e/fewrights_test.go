@@ -107,7 +107,8 @@ type clerkDiffer struct {
 
 var (
 	// ofOwner finds the statements that need the owner. DO may have DDL.
-	ofOwner = regexp.MustCompile(`(^|;)\s*(create|alter|drop|truncate|comment|grant|revoke|refresh|vacuum|analyze|reindex|cluster|do)\b|^\s*(select|with)\b[^;]*\binto\s+\S+\s+from\b|\bsetval\b`)
+	ofOwner = regexp.MustCompile(`(^|;)\s*(create|alter|drop|truncate|comment|grant|revoke|refresh|vacuum|analyze|reindex|cluster|do)\b|` +
+		`^\s*(select|with)\b[^;]*\binto\s+\S+\s+from\b|\bsetval\b`)
 	// ofAnyRole finds those before which the role must stay: SET ROLE would be a statement too many there.
 	ofAnyRole   = regexp.MustCompile(`^\s*(begin|start|commit|end|rollback|abort|savepoint|release|set|reset|show|discard)\b[^;]*;?\s*$`)
 	temporary   = regexp.MustCompile(`^\s*create\s+(or replace\s+)?(local\s+)?temp`)
@@ -149,8 +150,8 @@ func (d *clerkDiffer) ownerAsks(sql string) (values []string) {
 	return values
 }
 
-// missingPolicies gives SQL for each table without row security. The policy hides rows where user_id is an integer, unless the table has a sequence: an INSERT that
-// fails at one of its rows would leave another gap in the sequence on each server.
+// missingPolicies gives SQL for each table without row security. The policy hides rows where user_id is an integer, unless
+// the table has a sequence: an INSERT that fails at one of its rows would leave another gap in the sequence on each server.
 const missingPolicies = `SELECT format('ALTER TABLE %s ENABLE ROW LEVEL SECURITY; CREATE POLICY clerk ON %1$s USING (%s) WITH CHECK (true)', c.oid::regclass,
 	CASE WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'user_id' AND atttypid IN (20, 23))
 	AND NOT EXISTS (SELECT FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid WHERE d.classid = 'pg_class'::regclass AND d.refobjid = c.oid)

@@ -54,7 +54,8 @@ func (c *bareCluster) start(ctx context.Context) (*harness.Proxy, error) {
 	if err != nil {
 		return nil, err
 	}
-	const config = "[[users]]\nname = \"app\"\nsecret = \"app\"\n[server_tls]\nsslmode = \"disable\"\n[cluster]\nname = %q\ndatabase = \"app\"\n[catalog]\ndsn = %q\n"
+	const config = "[[users]]\nname = \"app\"\nsecret = \"app\"\n[server_tls]\nsslmode = \"disable\"\n" +
+		"[cluster]\nname = %q\ndatabase = \"app\"\n[catalog]\ndsn = %q\n"
 	return harness.Serve(ctx, proxyBin, at, fmt.Sprintf(config, c.name, c.pg.DSNAs("app", "app", c.name)))
 }
 
@@ -98,7 +99,8 @@ func awaitLogin(t *testing.T, p *harness.Proxy) {
 func (c *bareCluster) wantInstalled(t *testing.T, want string) {
 	t.Helper()
 	for _, db := range c.shards() {
-		rows, err := rowsAt(t.Context(), c.pg.DSNAs("app", "app", db), "SELECT to_regclass('shardproxy.fence') IS NOT NULL, to_regnamespace('shardproxy_index') IS NOT NULL")
+		rows, err := rowsAt(t.Context(), c.pg.DSNAs("app", "app", db),
+			"SELECT to_regclass('shardproxy.fence') IS NOT NULL, to_regnamespace('shardproxy_index') IS NOT NULL")
 		if err != nil || strings.Join(rows[0], " ") != want {
 			t.Errorf("fence and global indexes of %s = %v, %v, want %s", db, rows, err, want)
 		}

@@ -32,7 +32,10 @@ func releases() []release {
 		{"posts", "id int PRIMARY KEY, user_id int NOT NULL REFERENCES users", "INSERT INTO posts VALUES (#, #)"},
 		// These need global indexes.
 		{"comments", "id serial PRIMARY KEY, post_id int NOT NULL REFERENCES posts ON DELETE CASCADE", "INSERT INTO comments (post_id) VALUES (#)"},
-		{"likes", "user_id int PRIMARY KEY, post_id int REFERENCES posts ON DELETE CASCADE", "INSERT INTO likes VALUES (#, 1); UPDATE posts SET user_id = # WHERE id = 1"},
+		{
+			"likes", "user_id int PRIMARY KEY, post_id int REFERENCES posts ON DELETE CASCADE",
+			"INSERT INTO likes VALUES (#, 1); UPDATE posts SET user_id = # WHERE id = 1",
+		},
 	}
 	return []release{
 		{"a923381cff888a532c0097498f80516df1740144", 0, tables[:3]},

@@ -124,7 +124,8 @@ func restoredCycle(t *testing.T, c *faultCluster, ctl *controller, brief func(),
 		}
 	}
 	watch.end()
-	if got, want := onShard(t, c.harnessShards().Shards[1], "SELECT v FROM restored_plans"), onShard(t, c.harnessShards().Shards[0], "SELECT v FROM restored_plans"); fmt.Sprint(got) != fmt.Sprint(want) {
+	if got, want := onShard(t, c.harnessShards().Shards[1], "SELECT v FROM restored_plans"),
+		onShard(t, c.harnessShards().Shards[0], "SELECT v FROM restored_plans"); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("the reference table has %v, and %v on s1", got, want)
 	}
 	if got := onShard(t, c.harnessShards().Shards[1], "SELECT count(*) FROM restored WHERE v = 'new'")[0][0]; got == "0" {
@@ -160,7 +161,8 @@ func killRestore(t *testing.T, c *faultCluster, ctl *controller) {
 		t.Error("the command came to its end")
 	}
 	waitFor(t, "the command has ended", func() bool {
-		return onShard(t, c.harnessShards().Shards[1], "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'shardproxy: add shard%'")[0][0] == "0"
+		return onShard(t, c.harnessShards().Shards[1], "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'shardproxy: add shard%'")[0][0] ==
+			"0"
 	})
 	if got := onShard(t, c.harnessShards().Shards[1], "SELECT count(*) FROM shardproxy.restores WHERE ended_at IS NULL")[0][0]; got == "0" {
 		t.Error("the command was killed before it began, or after its end")
@@ -178,7 +180,8 @@ func refusedRestored(t *testing.T, dsn string) {
 	var n int
 	err = conn.QueryRow(t.Context(), "SELECT count(*) FROM restored").Scan(&n)
 	var refused *pgconn.PgError
-	if !errors.As(err, &refused) || refused.Code != "57P03" || !strings.Contains(refused.Message, "older backup") || !strings.Contains(refused.Hint, "shardctl shard restore s2") {
+	if !errors.As(err, &refused) || refused.Code != "57P03" || !strings.Contains(refused.Message, "older backup") ||
+		!strings.Contains(refused.Hint, "shardctl shard restore s2") {
 		t.Errorf("all rows: %d, %v", n, err)
 	}
 }

@@ -87,7 +87,8 @@ func TestUpgrade(t *testing.T) {
 	want(0, "", "table", "place", "events", "--key", "user_id")
 	want(0, "", "table", "place", "posts", "--reference")
 	want(0, "", "table", "place", "posts", "--key", "user_id")
-	rows, err := rowsAt(t.Context(), c.Spares[0].DSN, "SELECT to_regclass('shardproxy_index.posts_pkey') IS NOT NULL, to_regclass('shardproxy_index.events_pkey') IS NOT NULL")
+	rows, err := rowsAt(t.Context(), c.Spares[0].DSN,
+		"SELECT to_regclass('shardproxy_index.posts_pkey') IS NOT NULL, to_regclass('shardproxy_index.events_pkey') IS NOT NULL")
 	if err != nil || rows[0][0] != "t" || rows[0][1] != "f" {
 		t.Errorf("on the new shard, posts and events have entries: %v, %v; want only posts", rows, err)
 	}

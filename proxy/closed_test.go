@@ -46,7 +46,8 @@ func newFewRolesKit(t *testing.T, install string) *kit {
 		k.pg.Exec(t, "postgres", "CREATE ROLE "+strings.Join(fewRoles, " LOGIN; CREATE ROLE ")+" LOGIN; GRANT boss, guest TO keeper")
 	}
 	for i, db := range shardDatabases() {
-		k.pg.Exec(t, db, "DROP TABLE t, r; REVOKE CREATE ON SCHEMA public FROM PUBLIC; GRANT CREATE ON SCHEMA public TO boss, guest; GRANT CREATE ON DATABASE "+db+" TO keeper")
+		k.pg.Exec(t, db, "DROP TABLE t, r; REVOKE CREATE ON SCHEMA public FROM PUBLIC; "+
+			"GRANT CREATE ON SCHEMA public TO boss, guest; GRANT CREATE ON DATABASE "+db+" TO keeper")
 		query := k.as("keeper", i)
 		state := fence.StateOf(k.srv.Snapshot(), topology.ShardID(i))
 		state.PlacesNull = true
@@ -175,10 +176,12 @@ func (k *kit) wantClosed() {
 	k.t.Helper()
 	for shard := range kitShards {
 		// These relations hold no data of users: the fence, the role's own key, the catalogs, and views whose rule demands a proof.
-		rights := k.ask(shard, `SELECT concat_ws(' ', r.rolname, p, c.oid::regclass) FROM pg_roles r, pg_class c, unnest('{SELECT,INSERT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER}'::text[]) p
+		rights := k.ask(shard, `SELECT concat_ws(' ', r.rolname, p, c.oid::regclass) `+
+			`FROM pg_roles r, pg_class c, unnest('{SELECT,INSERT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER}'::text[]) p
 			WHERE r.rolname IN ('`+strings.Join(fewRoles[2:], "', '")+`') AND c.relnamespace IN `+ourSchemas+` AND c.relkind <> 'i'
 			AND CASE WHEN p IN ('DELETE', 'TRUNCATE', 'TRIGGER') THEN has_table_privilege(r.oid, c.oid, p) ELSE has_any_column_privilege(r.oid, c.oid, p) END
-			AND NOT (p = 'SELECT' AND (c.relname IN ('fence', 'fence_state', 'role_key', 'crossings') OR c.relkind = 'v' AND c.relnamespace = 'shardproxy_catalog'::regnamespace) OR p = 'INSERT' AND c.relname ~ '/change$')
+			AND NOT (p = 'SELECT' AND (c.relname IN ('fence', 'fence_state', 'role_key', 'crossings') `+
+			`OR c.relkind = 'v' AND c.relnamespace = 'shardproxy_catalog'::regnamespace) OR p = 'INSERT' AND c.relname ~ '/change$')
 			UNION ALL SELECT concat_ws(' ', r.rolname, 'CREATE', n.nspname) FROM pg_roles r, pg_namespace n
 			WHERE r.rolname IN ('`+strings.Join(fewRoles[2:], "', '")+`') AND n.oid IN `+ourSchemas+` AND has_schema_privilege(r.oid, n.oid, 'CREATE')`)
 		if len(rights) > 0 {
@@ -187,15 +190,19 @@ func (k *kit) wantClosed() {
 	}
 	// Each function with the rights of its owner refuses a call with made-up arguments, or is known to do no harm.
 	harmless := `p.proname IN ('told', 'grant_create', 'revoke_create', 'lend_keys') OR oidvectortypes(p.proargtypes) IN ('boolean', 'bigint[], integer[]')
-		OR p.proname IN ('follow_key', 'tell_lost_keys', 'tell_wanted_keys', 'relocation_state', 'count_crossing', 'misses_crossing', 'journal_applied', 'journal_definitions')`
-	calls := k.ask(0, `SELECT CASE WHEN p.prorettype = 'trigger'::regtype THEN format('CREATE TEMP TABLE bait (id int); CREATE TRIGGER bait AFTER TRUNCATE ON bait EXECUTE FUNCTION %s', p.oid::regprocedure)
-			ELSE format('SELECT %s.%I(%s)', p.pronamespace::regnamespace, p.proname, (SELECT string_agg(format('%L::%s', CASE t WHEN 'text[]'::regtype THEN v.list WHEN 'bytea'::regtype THEN v.list ELSE '1' END, t::regtype), ', ')
+		OR p.proname IN ('follow_key', 'tell_lost_keys', 'tell_wanted_keys', 'relocation_state', 'count_crossing', ` +
+		`'misses_crossing', 'journal_applied', 'journal_definitions')`
+	calls := k.ask(0, `SELECT CASE WHEN p.prorettype = 'trigger'::regtype THEN format('CREATE TEMP TABLE bait (id int); `+
+		`CREATE TRIGGER bait AFTER TRUNCATE ON bait EXECUTE FUNCTION %s', p.oid::regprocedure)
+			ELSE format('SELECT %s.%I(%s)', p.pronamespace::regnamespace, p.proname, (SELECT string_agg(format('%L::%s', `+
+		`CASE t WHEN 'text[]'::regtype THEN v.list WHEN 'bytea'::regtype THEN v.list ELSE '1' END, t::regtype), ', ')
 			FROM unnest(p.proargtypes::oid[]) t)) END
 		FROM pg_proc p, (VALUES ('{"(1)"}'), (NULL)) v(list) WHERE p.pronamespace IN `+ourSchemas+` AND p.prosecdef AND NOT (`+harmless+`)`)
 	if len(calls) < 20 {
 		k.t.Errorf("found %d calls, want those of all entries and keys", len(calls))
 	}
-	calls = append(calls, `INSERT INTO shardproxy_index."projects/change" VALUES ('{"(1)"}', '{}', 'x')`, `SELECT shardproxy_index.change_keys('projects', '{"(1)"}', '{}', 'x')`,
+	calls = append(calls, `INSERT INTO shardproxy_index."projects/change" VALUES ('{"(1)"}', '{}', 'x')`,
+		`SELECT shardproxy_index.change_keys('projects', '{"(1)"}', '{}', 'x')`,
 		`SET shardproxy.telling = '1'; SET shardproxy.told_1 = '-"shardproxy:gone:projects"(1)'; SELECT shardproxy_index.told()`,
 		"SELECT shardproxy_index.grant_create('stranger'); CREATE TABLE shardproxy_index.mine ()",
 		"SELECT shardproxy_index.lend_keys('likes', 'projects', true); SELECT FROM shardproxy_index.projects")
@@ -246,7 +253,8 @@ func (k *kit) wantFewRightsWork(base int) {
 		remover.want(fmt.Sprintf("DELETE FROM projects WHERE id = -%d", n), "C:DELETE 1 Z:I")
 	}
 	lodger.want("DELETE FROM users", "C:DELETE 4 Z:I")
-	k.connectAs("adder", "client_encoding", "LATIN1").want(fmt.Sprintf("INSERT INTO users VALUES (%d, '\xe4%[1]d'); INSERT INTO likes VALUES (1, %d)", base+9, 5+base/100), "C:INSERT 0 1 C:INSERT 0 1 Z:I")
+	k.connectAs("adder", "client_encoding", "LATIN1").want(fmt.Sprintf("INSERT INTO users VALUES (%d, '\xe4%[1]d'); INSERT INTO likes VALUES (1, %d)",
+		base+9, 5+base/100), "C:INSERT 0 1 C:INSERT 0 1 Z:I")
 	boss.want("SELECT count(*) FROM likes WHERE project_id < 0", "T D:0 C:SELECT 1 Z:I")
 	k.wantEntriesRight()
 }
@@ -280,7 +288,8 @@ func (k *kit) wantCascadesAsClient() {
 	k.t.Helper()
 	boss, remover := k.connectAs("boss"), k.connectAs("remover")
 	boss.does(`CREATE TABLE trail (user_id bigint, who text); GRANT INSERT ON trail TO remover;
-		CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO trail VALUES (OLD.user_id, TG_WHEN || ':' || current_user); RETURN OLD; END $$;
+		CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO trail VALUES (OLD.user_id, TG_WHEN || ':' || current_user); ` +
+		`RETURN OLD; END $$;
 		CREATE TRIGGER early BEFORE DELETE ON likes FOR EACH ROW EXECUTE FUNCTION note();
 		CREATE TRIGGER late AFTER UPDATE OR DELETE ON likes FOR EACH ROW EXECUTE FUNCTION note()`)
 	after := "remover"

@@ -84,7 +84,8 @@ func TestUpgradeMakesKeysLocal(t *testing.T) {
 	k.defineAtLevelZero(k.super, postsOfLikes+";"+likesOfPosts)
 	for shard := range kitShards { // the rows of withLikes
 		k.writef(shard, `INSERT INTO posts VALUES (%d, %d); INSERT INTO likes VALUES (%[2]d, %[1]d);
-			INSERT INTO shardproxy_index."posts/here" VALUES (%[1]d, %[2]d); INSERT INTO shardproxy_index.posts VALUES (1), (2), (3)`, shard+1, k.keyOn(shard, 0))
+			INSERT INTO shardproxy_index."posts/here" VALUES (%[1]d, %[2]d); INSERT INTO shardproxy_index.posts VALUES (1), (2), (3)`,
+			shard+1, k.keyOn(shard, 0))
 	}
 	k.writef(1, "INSERT INTO likes VALUES (%d, 1)", k.keyOn(1, 0))
 	if got, want := k.keysOn(), []string{"1,2,3", "1,2,3", "1,2,3"}; !slices.Equal(got, want) {

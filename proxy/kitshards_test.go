@@ -110,7 +110,8 @@ func (k *kit) writef(shard int, format string, args ...any) {
 // What is known of the shared server.
 var madeTemplates, hasStrategies bool
 
-// emptiedServer returns the shared server without the shards of the last kit. The server has a template for each shard: a copy costs far less than prepareShards.
+// emptiedServer returns the shared server without the shards of the last kit. The server has a template for each shard:
+// a copy costs far less than prepareShards.
 func emptiedServer(t *testing.T) *pgtest.Server {
 	t.Helper()
 	pg := pgtest.Shared(t)

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// describe reads lines such as "tasks: id! title:text project_id!>projects+cascade". "!" is NOT NULL, ">" a foreign key, and a first column id is the primary key.
+// describe reads lines such as "tasks: id! title:text project_id!>projects+cascade". "!" is NOT NULL, ">" a foreign
+// key, and a first column id is the primary key.
 func describe(text string) map[uint32]*Relation {
 	relations, oids := make(map[uint32]*Relation), make(map[string]uint32)
 	lines := strings.Split(text, ";")
@@ -78,16 +79,21 @@ func TestChoose(t *testing.T) {
 	for _, test := range []struct{ name, schema, want string }{
 		{"names of users", `user: id; User: id; accounts: id; auth_user: id email:text group_id; shop_customuser: id`, "id,id,id,id,id"},
 		{"a link table is no table of users", `teams: id; team_users: id team_id!`, ","},
-		{"an owner of any name and action", `user: id; a: id boss!>user; b: id boss!>user+deferred; c: id boss!>user+cascade; d: id x y z boss>user+cascade`, "id,boss,boss,^boss,boss"},
+		{
+			"an owner of any name and action", `user: id; a: id boss!>user; b: id boss!>user+deferred; c: id boss!>user+cascade; d: id x y z boss>user+cascade`,
+			"id,boss,boss,^boss,boss",
+		},
 		{"an assignee comes and goes", `user: id; tickets: id assignee_id>user; posts: id author_id>user`, "id,id,author_id"},
 		{"SET NULL leaves the own key", `user: id; posts: id author_id>user+null`, "id,id"},
 		{
-			"Django", `auth_user: id; p: id lead_id!>auth_user+deferred; t: id a b assignee_id>auth_user+deferred p_id!>p+deferred; c: id author_id!>auth_user+deferred t_id!>t+deferred`,
+			"Django", `auth_user: id; p: id lead_id!>auth_user+deferred; t: id a b assignee_id>auth_user+deferred p_id!>p+deferred; ` +
+				`c: id author_id!>auth_user+deferred t_id!>t+deferred`,
 			"id,lead_id,p_id,t_id",
 		},
 		{"a child table needs CASCADE", `boards: id user_id!; cards: id board_id!>boards; pins: id board_id!>boards+cascade`, "user_id,board_id,^board_id"},
 		{
-			"names without foreign keys", `user: id; repository: id owner_id; issue: id repo_id poster_id; issue_label: id label_id issue_id; label: id repo_id; Post: id authorId!`,
+			"names without foreign keys",
+			`user: id; repository: id owner_id; issue: id repo_id poster_id; issue_label: id label_id issue_id; label: id repo_id; Post: id authorId!`,
 			"id,owner_id,repo_id,issue_id,repo_id,authorId",
 		},
 		{"a name of another type", `user: id; notes: id owner_id!:text`, "id,"},
@@ -100,7 +106,8 @@ func TestChoose(t *testing.T) {
 		{"the table to which most refer", `members: id; shops: id; a: id m!>members s!>shops; b: id m!>members; c: id m!>members`, "id,,m,m,m"},
 		{"two suffice for people", `members: id email:text; a: id m!>members; b: id m!>members`, "id,m,m"},
 		{
-			"logs and counters", `products: id; audit_logs: id; analytics_record: id product_id!>products+unique; price_history: id product_id!>products; catalog: id; log_levels: id`,
+			"logs and counters", `products: id; audit_logs: id; analytics_record: id product_id!>products+unique; ` +
+				`price_history: id product_id!>products; catalog: id; log_levels: id`,
 			",id,product_id,id,,",
 		},
 		{"the history of migrations", `flyway_schema_history: id; __EFMigrationsHistory: id`, ","},
@@ -109,12 +116,24 @@ func TestChoose(t *testing.T) {
 			"tenants", `organizations: id; a: id organization_id!; b: id a_id!>a tenant_id!; c: id organization_id! user_id!; d: id organization_id! user_id`,
 			"id,organization_id,tenant_id,user_id,organization_id",
 		},
-		{"an account goes before an optional user", `users: id; accounts: id; a: id account_id! user_id; b: id account_id! user_id!`, "id,id,account_id,user_id"},
+		{
+			"an account goes before an optional user", `users: id; accounts: id; a: id account_id! user_id; b: id account_id! user_id!`,
+			"id,id,account_id,user_id",
+		},
 		{"members share a site", `users: id; sites: id; site_memberships: id site_id! user_id!; goals: id site_id!`, "id,id,user_id,site_id"},
 		{"roles have no rows of their own", `users: id; roles: id; role_members: id role_id! user_id!`, "id,,user_id"},
-		{"the staff of a supplier does not own its stock", `users: id; partners: id; partner_users: id partner_id! user_id!; stock: id partner_id!`, "id,,user_id,"},
-		{"a list holds its tasks", `users: id; lists: id; tasks: id title:text x created_by_id>users list_id>lists; tags: id; list_tags: id list_id! tag_id!`, "id,,list_id,,"},
-		{"a polymorphic reference", `users: id; taggings: id taggable_type:text taggable_id; notes: id item_type:text item_id! author_id`, "id,taggable_id,author_id"},
+		{
+			"the staff of a supplier does not own its stock", `users: id; partners: id; partner_users: id partner_id! user_id!; stock: id partner_id!`,
+			"id,,user_id,",
+		},
+		{
+			"a list holds its tasks",
+			`users: id; lists: id; tasks: id title:text x created_by_id>users list_id>lists; tags: id; list_tags: id list_id! tag_id!`, "id,,list_id,,",
+		},
+		{
+			"a polymorphic reference", `users: id; taggings: id taggable_type:text taggable_id; notes: id item_type:text item_id! author_id`,
+			"id,taggable_id,author_id",
+		},
 		{"a kind of owner", `users: id; applications: id owner_id; tokens: id application_id resource_owner_id`, "id,owner_id,resource_owner_id"},
 		{"users of one tenant", `users: id tenant_id!; notes: id user_id! tenant_id!`, "id,tenant_id"},
 		{"a tenant in the primary key", `users: id tenant_id!+primary; notes: id user_id! org_id!+primary`, "tenant_id,org_id"},

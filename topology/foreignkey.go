@@ -7,7 +7,8 @@ import (
 
 // Each shard checks a foreign key by itself, so the shard must have the rows that its rows refer to. If these may be on other shards, the foreign
 // key leads to a table of keys instead. It has the keys of the rows of the parent to which some row refers: see Referrer.
-// Until an upgrade from level 1 or below has converted it, it is a reference table. A second, sharded table says which of these rows are on this shard. See package globalindex.
+// Until an upgrade from level 1 or below has converted it, it is a reference table. A second, sharded table says which
+// of these rows are on this shard. See package globalindex.
 
 // HereSuffix, appended to the name of a table of keys, gives the name of its second table. That table is sharded like the parent, and
 // has the counterparts: see Referrer.

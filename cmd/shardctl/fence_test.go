@@ -51,7 +51,8 @@ s3     7      3       ok         -        -
 `, "", 0)
 	c.Fence(fence.Result{Shard: "s1", Err: errors.New("shard s1: connection\nrefused")})
 	run("check --json", `[
-  {"shard": "s1", "epoch": null, "tables": 0, "status": "failed", "problem": "shard s1: connection\nrefused", "hint": "Repeat the command; look at the rights of the service user."}
+  {"shard": "s1", "epoch": null, "tables": 0, "status": "failed", "problem": "shard s1: connection\nrefused", "hint": "Repeat the command; `+
+		`look at the rights of the service user."}
 ]
 `, "shardctl: 1 of 1 shards has no fence as the map wants it\n", 1)
 

@@ -97,7 +97,8 @@ func Serve(ctx context.Context, binary string, at Addresses, config string) (*Pr
 	if err != nil {
 		return nil, err
 	}
-	p, err := serve(ctx, dir, binary, fmt.Sprintf("[listen]\naddresses = [%q]\ndrain_timeout = \"1s\"\n[admin]\nhttp = %q\nusers = [\"app\"]\n%s", at.Listen, at.HTTP, config), at.Listen, at.HTTP)
+	p, err := serve(ctx, dir, binary, fmt.Sprintf("[listen]\naddresses = [%q]\ndrain_timeout = \"1s\"\n[admin]\nhttp = %q\nusers = [\"app\"]\n%s",
+		at.Listen, at.HTTP, config), at.Listen, at.HTTP)
 	if p != nil {
 		p.HTTP = "http://" + at.HTTP
 	}

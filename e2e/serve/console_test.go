@@ -282,7 +282,8 @@ func TestKill(t *testing.T) {
 // TestReload changes the file under a running proxy, first so that it cannot be used.
 func TestReload(t *testing.T) {
 	t.Parallel()
-	const before = "[pool]\nsize_max = 3\n[[users]]\nname = \"app\"\nsecret = \"app\"\n[[users]]\nname = \"other\"\nsecret = \"first\"\nserver_user = \"app\"\nserver_password = \"app\"\n"
+	const before = "[pool]\nsize_max = 3\n[[users]]\nname = \"app\"\nsecret = \"app\"\n[[users]]\n" +
+		"name = \"other\"\nsecret = \"first\"\nserver_user = \"app\"\nserver_password = \"app\"\n"
 	p := start(t, before)
 	console, old := p.console(t), connect(t, p.dsn("other:first"))
 	rewrite := func(settings string) {
@@ -316,10 +317,14 @@ func TestReload(t *testing.T) {
 		t.Error(got)
 	}
 
-	after := strings.NewReplacer("first", "second", "size_max = 3", "size_max = 4").Replace(before) + "[log]\nlevel = \"debug\"\nformat = \"json\"\n[limits]\nplan_cache_entries = 77\n"
+	after := strings.NewReplacer("first", "second", "size_max = 3", "size_max = 4").Replace(before) + "[log]\nlevel = \"debug\"\n" +
+		"format = \"json\"\n[limits]\nplan_cache_entries = 77\n"
 	rewrite(after)
 	out := reload()
-	for _, want := range []string{"NOTICE:  changed: users, pool.size_max, log.level", "WARNING:  changed in the file, but not in force before a restart: limits.plan_cache_entries, log.format"} {
+	for _, want := range []string{
+		"NOTICE:  changed: users, pool.size_max, log.level",
+		"WARNING:  changed in the file, but not in force before a restart: limits.plan_cache_entries, log.format",
+	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in\n%s", want, out)
 		}

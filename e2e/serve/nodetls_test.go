@@ -31,7 +31,10 @@ func TestNodeTLS(t *testing.T) {
 		{"verify-ca", `sslmode = "verify-ca"` + "\nroot_cert = \"" + right + `"`, "127.0.0.1", "secure", "t", ""},
 		{"verify-ca, wrong CA", `sslmode = "verify-ca"` + "\nroot_cert = \"" + wrong + `"`, "localhost", "secure", "", "unknown authority"},
 		{"verify-full", `sslmode = "verify-full"` + "\nroot_cert = \"" + right + `"`, "localhost", "secure", "t", ""},
-		{"verify-full, wrong name", `sslmode = "verify-full"` + "\nroot_cert = \"" + right + `"`, "127.0.0.1", "secure", "", "doesn't contain any IP SANs|cannot validate certificate for 127.0.0.1"},
+		{
+			"verify-full, wrong name", `sslmode = "verify-full"` + "\nroot_cert = \"" + right + `"`, "127.0.0.1",
+			"secure", "", "doesn't contain any IP SANs|cannot validate certificate for 127.0.0.1",
+		},
 		{"verify-full, wrong CA", `sslmode = "verify-full"` + "\nroot_cert = \"" + wrong + `"`, "localhost", "secure", "", "unknown authority"},
 		{"verify-full, system CAs", `sslmode = "verify-full"` + "\nroot_cert = \"system\"", "localhost", "secure", "", "unknown authority"},
 		{"our certificate", `sslmode = "require"` + "\n" + ours, "localhost", "certified", "t", ""},

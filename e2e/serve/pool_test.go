@@ -266,7 +266,8 @@ func TestUnreachableShard(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := start(t, "[pool]\nfailover_timeout = \"1s\"\n[server_tls]\n"+c.tls+"\n"+shard("s1", "localhost", server.Port(), "s1")+shard("s2", c.host, server.Port(), "s2"))
+			p := start(t, "[pool]\nfailover_timeout = \"1s\"\n[server_tls]\n"+c.tls+"\n"+shard("s1", "localhost",
+				server.Port(), "s1")+shard("s2", c.host, server.Port(), "s2"))
 			client := connect(t, p.dsn("app"))
 			client.must(t, at("s1", whoAmI))
 			client.refuses(t, at("s2", whoAmI), "57P03", c.want)

@@ -330,7 +330,8 @@ func (r rules) check(pkg, imp string, test bool) string {
 	switch {
 	case name == "":
 		return "the policy does not know what it imports"
-	case slices.Contains(vocabulary, name), slices.Contains(clocks, name) && !slices.Contains(pure, rule), slices.Contains(r[rule], name), test && slices.Contains(testPolicy, name):
+	case slices.Contains(vocabulary, name), slices.Contains(clocks, name) && !slices.Contains(pure, rule),
+		slices.Contains(r[rule], name), test && slices.Contains(testPolicy, name):
 		return ""
 	}
 	return fmt.Sprintf("no rule %q", name+" < "+rule)

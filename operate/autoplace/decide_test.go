@@ -88,7 +88,8 @@ func TestMustStay(t *testing.T) {
 		{"failed now", "", 100, true},
 		{"failed long ago", "", 100, false},
 	} {
-		if got := mustStay(schema, &topology.Table{TableName: public(c.table), PlacementComment: c.comment}, c.bytes, journal, Settings{BytesMax: 100}, now); got != c.want {
+		if got := mustStay(schema, &topology.Table{TableName: public(c.table), PlacementComment: c.comment},
+			c.bytes, journal, Settings{BytesMax: 100}, now); got != c.want {
 			t.Errorf("mustStay(%s) = %v, want %v", c.table, got, c.want)
 		}
 	}

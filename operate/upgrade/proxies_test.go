@@ -23,10 +23,14 @@ func TestOlderProxiesAreNamedOnce(t *testing.T) {
 			}
 		},
 		Catalog: func(context.Context) ([]catalog.Client, error) {
-			return []catalog.Client{{User: "proxy", Host: "10.0.0.1", Level: topology.KnownLevel}, {User: "proxy", Host: "10.0.0.2"}, {User: "proxy", Host: "10.0.0.5"}}, nil
+			return []catalog.Client{
+				{User: "proxy", Host: "10.0.0.1", Level: topology.KnownLevel}, {User: "proxy", Host: "10.0.0.2"}, {User: "proxy", Host: "10.0.0.5"},
+			}, nil
 		},
 	}
-	want := []string{"old at 10.0.0.2:7946 (version 1.0.0)", "silent at 10.0.0.3:7946 (version unknown)", "a proxy that uses the catalog as proxy from 10.0.0.5"}
+	want := []string{
+		"old at 10.0.0.2:7946 (version 1.0.0)", "silent at 10.0.0.3:7946 (version unknown)", "a proxy that uses the catalog as proxy from 10.0.0.5",
+	}
 	var older *OlderProxiesError
 	if err := p.RefuseOlder(t.Context()); !errors.As(err, &older) || !slices.Equal(older.Names, want) {
 		t.Errorf("RefuseOlder() = %v, want the names %q", err, want)

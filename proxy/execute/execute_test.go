@@ -101,7 +101,9 @@ func testSnapshot(t *testing.T) *topology.Snapshot {
 		},
 	}
 	add := func(name string, key int, primary string, columns ...topology.Column) {
-		table := &topology.Table{TableName: topology.TableName{Schema: "public", Name: name}, Kind: topology.Reference, Key: key, Columns: columns, Primary: []string{primary}}
+		table := &topology.Table{
+			TableName: topology.TableName{Schema: "public", Name: name}, Kind: topology.Reference, Key: key, Columns: columns, Primary: []string{primary},
+		}
 		if key >= 0 {
 			table.Kind, table.KeyType = topology.Sharded, topology.KeyInt
 		}

@@ -50,7 +50,9 @@ func (s *session) TakeError(e *wire.Error, m []byte, want Reply) error {
 func withLane(t *testing.T, shards *backendtest.Shards, use func(*Lane)) (types string) {
 	t.Helper()
 	s := &session{output.To(wire.NewStream(nil))}
-	pool := shards.Sessions.Get(backend.Key{Address: fmt.Sprintf("%s:%d", shards.PG.Host, shards.PG.Port), User: postgres.Superuser, Database: "postgres"}, "s1")
+	pool := shards.Sessions.Get(backend.Key{
+		Address: fmt.Sprintf("%s:%d", shards.PG.Host, shards.PG.Port), User: postgres.Superuser, Database: "postgres",
+	}, "s1")
 	conn, err := pool.Acquire(t.Context(), new(backend.Waiter))
 	if err != nil {
 		t.Fatal(err)

@@ -52,12 +52,16 @@ func TestHomesMove(t *testing.T) {
 				for range n(4) {
 					next++
 					sql += []string{
-						fmt.Sprintf("INSERT INTO projects VALUES (%d, %d); INSERT INTO tracks VALUES (%[1]d, %[1]d, 'new'); INSERT INTO plays VALUES (%[1]d, 1, 1);", next, n(20)),
+						fmt.Sprintf("INSERT INTO projects VALUES (%d, %d); INSERT INTO tracks VALUES (%[1]d, %[1]d, 'new'); "+
+							"INSERT INTO plays VALUES (%[1]d, 1, 1);", next, n(20)),
 						fmt.Sprintf("INSERT INTO tracks SELECT %d, id, 'x' FROM projects WHERE id >= %d ORDER BY id LIMIT 1;", next, n(100)),
 						fmt.Sprintf("UPDATE projects SET user_id = %d WHERE id BETWEEN %d AND %[2]d + 5;", n(20), n(100)),
 						fmt.Sprintf("UPDATE projects SET user_id = %d WHERE id = %d; UPDATE projects SET user_id = %d WHERE id = %[2]d;", n(20), n(100), n(20)),
-						fmt.Sprintf("UPDATE projects SET title = (SELECT string_agg(md5(i::text || %d), '') FROM generate_series(1, 200) i) WHERE id = %d;", next, n(100)), // long enough to be stored out of line
-						fmt.Sprintf("UPDATE tracks SET project_id = (SELECT min(id) FROM projects WHERE id >= %d) WHERE id BETWEEN %d AND %[2]d + 5;", n(100), n(300)),
+						// long enough to be stored out of line
+						fmt.Sprintf("UPDATE projects SET title = (SELECT string_agg(md5(i::text || %d), '') FROM generate_series(1, 200) i) WHERE id = %d;",
+							next, n(100)),
+						fmt.Sprintf("UPDATE tracks SET project_id = (SELECT min(id) FROM projects WHERE id >= %d) WHERE id BETWEEN %d AND %[2]d + 5;",
+							n(100), n(300)),
 						fmt.Sprintf("UPDATE tracks SET title = title || 'y' WHERE id = %d;", n(300)),
 						fmt.Sprintf("UPDATE plays SET n = n + 1 WHERE track_id > %d;", n(300)),
 						fmt.Sprintf("UPDATE projects SET id = %d WHERE id = %d;", next, n(100)),

@@ -205,7 +205,8 @@ func (w *world) same() {
 func (w *world) difference() string {
 	w.t.Helper()
 	for _, t := range w.spec.Tables {
-		columns := w.one(Source, fmt.Sprintf("SELECT string_agg(quote_ident(attname), ',' ORDER BY attname) FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped", literal(t.TableName.SQL())))
+		columns := w.one(Source, fmt.Sprintf("SELECT string_agg(quote_ident(attname), ',' ORDER BY attname) "+
+			"FROM pg_attribute WHERE attrelid = %s::regclass AND attnum > 0 AND NOT attisdropped", literal(t.TableName.SQL())))
 		sql := fmt.Sprintf("SELECT ROW(%s)::text FROM %s WHERE %s ORDER BY 1", columns, t.TableName.SQL(), w.inside(t))
 		want, got := w.rows(Source, sql), w.rows(Target, sql)
 		if diff := cmp.Diff(want, got); diff != "" {

@@ -115,7 +115,8 @@ func testBuild(t *testing.T, kind string) {
 		t.Errorf("Build over a duplicate = %+v, want %q…", r, want)
 	}
 	for _, name := range []string{"s1", "s2"} { // as a proxy would
-		c.run(name, fmt.Sprintf("SET session_replication_role = replica; DELETE FROM users WHERE id = %d; DELETE FROM shardproxy_index.users_email_key WHERE shardproxy_key = %[1]d", other))
+		c.run(name, fmt.Sprintf("SET session_replication_role = replica; DELETE FROM users WHERE id = %d; "+
+			"DELETE FROM shardproxy_index.users_email_key WHERE shardproxy_key = %[1]d", other))
 	}
 	if r := c.only(c.Build(t.Context(), Every)); !r.Built || r.Rows != 20 {
 		t.Errorf("Build after the duplicate is gone = %+v, want 20 rows and a whole index", r)
@@ -135,11 +136,13 @@ func TestMend(t *testing.T) {
 	}
 	c.only(c.Build(t.Context(), Every))
 	for _, name := range []string{"s1", "s2"} {
-		c.run(name, "SET session_replication_role = replica; DELETE FROM users WHERE id = 5; DELETE FROM shardproxy_index.users_email_key WHERE shardproxy_key = 7")
+		c.run(name,
+			"SET session_replication_role = replica; DELETE FROM users WHERE id = 5; DELETE FROM shardproxy_index.users_email_key WHERE shardproxy_key = 7")
 	}
 	check := func(when string, differ int64) {
 		t.Helper()
-		if got, err := c.Check(t.Context()); err != nil || len(got) != 1 || got[0].Err != nil || got[0].Rows != 19 || got[0].Missing != differ || got[0].Orphans != differ {
+		if got, err := c.Check(t.Context()); err != nil || len(got) != 1 || got[0].Err != nil || got[0].Rows != 19 ||
+			got[0].Missing != differ || got[0].Orphans != differ {
 			t.Errorf("Check %s = %+v, %v, want 19 rows, %d without an entry, and as many entries without a row", when, got, err, differ)
 		}
 	}
@@ -189,7 +192,8 @@ func TestBuildFindsRows(t *testing.T) {
 		CREATE UNIQUE INDEX t_pattern ON t (x text_pattern_ops) WHERE f > 0;
 		CREATE UNIQUE INDEX t_sorted ON t (v COLLATE "C" DESC, d)`)
 	for name := range c.shards {
-		c.run(name, "INSERT INTO t SELECT 'a, \"' || g, 'ok', ARRAY[g], 'ok', 'V' || g, 'c' || g, g + 0.5, '2024-01-01'::timestamptz + g * interval '1 s', ARRAY[g, NULL], 'x' || g, 'n' FROM generate_series(1, 5000) g"+
+		c.run(name, "INSERT INTO t SELECT 'a, \"' || g, 'ok', ARRAY[g], 'ok', 'V' || g, 'c' || g, g + 0.5, "+
+			"'2024-01-01'::timestamptz + g * interval '1 s', ARRAY[g, NULL], 'x' || g, 'n' FROM generate_series(1, 5000) g"+
 			" WHERE shardproxy.owns("+topology.KeyText.HashSQL("'a, \"' || g")+")")
 	}
 	results, err := c.Build(t.Context(), Every)
@@ -238,9 +242,11 @@ func TestMeet(t *testing.T) {
 			on2 = append(on2, id)
 		}
 	}
-	c.run("s1", fmt.Sprintf("SET session_replication_role = replica; INSERT INTO users VALUES (%d, 'a, \"b\"'), (%d, 'row'); RESET session_replication_role", on2[0], on1[0]))
+	c.run("s1", fmt.Sprintf("SET session_replication_role = replica; INSERT INTO users VALUES (%d, 'a, \"b\"'), (%d, 'row'); RESET session_replication_role",
+		on2[0], on1[0]))
 	told, err := tell(t.Context(), c.shards["s1"], Meet([]string{"other", "users_email_key"}, nil)+
-		fmt.Sprintf("; SET LOCAL shardproxy.epoch = 1; INSERT INTO users VALUES (%d, 'a, \"b\"'), (%d, 'new'), (%d, 'row') ON CONFLICT DO NOTHING", on1[1], on1[2], on1[3]))
+		fmt.Sprintf("; SET LOCAL shardproxy.epoch = 1; INSERT INTO users VALUES (%d, 'a, \"b\"'), (%d, 'new'), (%d, 'row') ON CONFLICT DO NOTHING",
+			on1[1], on1[2], on1[3]))
 	c.run("s1", "ROLLBACK")
 	if err != nil {
 		t.Fatal(err)

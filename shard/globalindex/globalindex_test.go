@@ -115,10 +115,12 @@ func TestReports(t *testing.T) {
 			t.Errorf("told by %s\n= %s, want %s", c.sql, got, c.want)
 		}
 	}
-	if _, err := s.query(t.Context(), "SET shardproxy.epoch = 1; INSERT INTO users (email) VALUES ('e@x')"); err == nil || !strings.Contains(err.Error(), "55000") {
+	if _, err := s.query(t.Context(), "SET shardproxy.epoch = 1; INSERT INTO users (email) VALUES ('e@x')"); err == nil ||
+		!strings.Contains(err.Error(), "55000") {
 		t.Errorf("INSERT without anybody to tell = %v, want 55000", err)
 	}
-	if got := len(strings.Fields(s.told("INSERT INTO users (email) SELECT n || '@y' FROM generate_series(1, 5000) n; UPDATE users SET email = email || 'z' WHERE id > 100"))); got < 10000 {
+	if got := len(strings.Fields(s.told("INSERT INTO users (email) SELECT n || '@y' FROM generate_series(1, 5000) n; " +
+		"UPDATE users SET email = email || 'z' WHERE id > 100"))); got < 10000 {
 		t.Errorf("5000 new rows and as many changes told %d entries, want all", got)
 	}
 }
@@ -126,12 +128,14 @@ func TestReports(t *testing.T) {
 // TestPlaces: equal values have the same place in the entries of all shards, though each server gives enums numbers of its own. What an
 // entry says does not depend on the settings of who writes it, nor on the names of columns.
 func TestPlaces(t *testing.T) {
-	const table = `CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE TABLE t (user_id int, e mood, gone mood[], came float8, r timestamptz, n name, rt regtype, k int, p money);
+	const table = `CREATE TYPE mood AS ENUM ('sad', 'ok'); ` +
+		`CREATE TABLE t (user_id int, e mood, gone mood[], came float8, r timestamptz, n name, rt regtype, k int, p money);
 		CREATE UNIQUE INDEX t_i ON t (e, gone, came, r, n, rt, k, p)`
 	var told []string
 	for _, before := range []string{"", "CREATE TYPE a AS ENUM ('x'); SET datestyle = 'SQL, DMY'; SET extra_float_digits = -5; "} {
 		s := newShard(t, before+table)
-		s.run("BEGIN; SET LOCAL shardproxy.epoch = 1; SET LOCAL shardproxy.telling = '1'; INSERT INTO t VALUES (1, 'ok', '{sad,ok}', 0.30000000000000004, '2024-02-01 00:00+00', 'n', 'text', 5, 1)")
+		s.run("BEGIN; SET LOCAL shardproxy.epoch = 1; SET LOCAL shardproxy.telling = '1'; " +
+			"INSERT INTO t VALUES (1, 'ok', '{sad,ok}', 0.30000000000000004, '2024-02-01 00:00+00', 'n', 'text', 5, 1)")
 		changes := s.changes()
 		s.run("COMMIT")
 		if len(changes) != 1 {
@@ -165,7 +169,9 @@ func TestEntries(t *testing.T) {
 	s := newShard(t, "CREATE TABLE users (id bigserial PRIMARY KEY, email text UNIQUE)")
 	s.run("SET shardproxy.epoch = 1; SET shardproxy.telling = '1'; INSERT INTO users (email) VALUES ('a@x'), ('b@x')")
 	{
-		s.run("BEGIN; SET LOCAL shardproxy.telling = '1'; " + (&Index{Table: s.schema().Tables[topology.TableName{Schema: "public", Name: "users"}], Unique: &topology.Unique{Name: "users_email_key"}}).Tell(nil))
+		s.run("BEGIN; SET LOCAL shardproxy.telling = '1'; " + (&Index{
+			Table: s.schema().Tables[topology.TableName{Schema: "public", Name: "users"}], Unique: &topology.Unique{Name: "users_email_key"},
+		}).Tell(nil))
 		var came []string
 		for _, c := range s.changes() {
 			came = append(came, string(c.Entry))
@@ -213,7 +219,8 @@ func TestNew(t *testing.T) {
 	schema := func(entries bool, index string, oid uint32) *topology.Schema {
 		users := &topology.Table{
 			TableName: topology.TableName{Schema: "public", Name: "users"}, Kind: topology.Sharded, KeyType: topology.KeyInt,
-			Columns: []topology.Column{{Name: "id"}, {Name: "email"}}, Uniques: []topology.Unique{{Name: index, OID: oid, Columns: []string{"email"}, Definition: "email"}},
+			Columns: []topology.Column{{Name: "id"}, {Name: "email"}},
+			Uniques: []topology.Unique{{Name: index, OID: oid, Columns: []string{"email"}, Definition: "email"}},
 		}
 		s := &topology.Schema{Mode: topology.ModeGlobalIndexes, Tables: map[topology.TableName]*topology.Table{users.TableName: users}}
 		if entries {

@@ -67,7 +67,10 @@ func script(results ...[][]string) Query {
 
 func TestLoadText(t *testing.T) {
 	s, err := LoadSchema(t.Context(), script(
-		[][]string{{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "0", "f", "f", "1"}, {"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}},
+		[][]string{
+			{"4294967295", "public", "child", "r", "", "t", "-", "f", "f", "t", "7,8", "", "", "", "", "", "", "0", "f", "f", "1"},
+			{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"},
+		},
 		[][]string{
 			{"7", "id", "20", "", "t", "z", "\"public\".\"s\"", "t", "t", "f", "f", "", "1", "1", "f"},
 			{"9", "of a dropped table", "20", "", "f", "", "", "f", "f", "f", "f", "", "", "1", "f"},
@@ -84,10 +87,20 @@ func TestLoadText(t *testing.T) {
 	}
 	users, child := topology.TableName{Schema: "public", Name: "users"}, topology.TableName{Schema: "public", Name: "child"}
 	want := map[topology.TableName]*topology.Table{
-		users: {TableName: users, Kind: topology.Sharded, KeyType: topology.KeyInt, Parts: []topology.TableName{child}, Triggers: true, PartsFire: true, Unlogged: true, Primary: []string{"code", "id"}, Columns: []topology.Column{
-			{Name: "id", Type: pgtype.Int8OID, NotNull: true, Default: topology.Volatile, Sequence: true, Draws: `"public"."s"`, Identity: true, Always: true}, {Name: "code", Type: pgtype.VarcharOID, Length: 5},
-		}},
-		child: {TableName: child, Kind: topology.Sharded, KeyType: topology.KeyInt, Parent: users, Triggers: true, Unlogged: true, Fenced: true, KeyDefault: "-1", Columns: []topology.Column{{Name: "id", Type: pgtype.Int8OID, Default: topology.Stable, Fuzzy: true}}},
+		users: {
+			TableName: users, Kind: topology.Sharded, KeyType: topology.KeyInt, Parts: []topology.TableName{child},
+			Triggers: true, PartsFire: true, Unlogged: true, Primary: []string{"code", "id"}, Columns: []topology.Column{
+				{
+					Name: "id", Type: pgtype.Int8OID, NotNull: true, Default: topology.Volatile, Sequence: true,
+					Draws: `"public"."s"`, Identity: true, Always: true,
+				},
+				{Name: "code", Type: pgtype.VarcharOID, Length: 5},
+			},
+		},
+		child: {
+			TableName: child, Kind: topology.Sharded, KeyType: topology.KeyInt, Parent: users, Triggers: true, Unlogged: true,
+			Fenced: true, KeyDefault: "-1", Columns: []topology.Column{{Name: "id", Type: pgtype.Int8OID, Default: topology.Stable, Fuzzy: true}},
+		},
 	}
 	if !s.Mode.Has(topology.ModeFences) {
 		t.Error("the fences were not seen")
@@ -111,9 +124,15 @@ func TestLoadFaults(t *testing.T) {
 	}{
 		{"6 values instead of 21", [][][]string{{{"7", "public", "users", "r", "", "f"}}}},
 		{`"x" is not an OID`, [][][]string{{{"x", "public", "users", "r", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
-		{`"4294967296" is not an OID`, [][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
+		{
+			`"4294967296" is not an OID`,
+			[][][]string{{{"7", "public", "users", "r", "", "f", "", "f", "f", "f", "1,4294967296", "", "", "", "", "", "", "0", "f", "f", "1"}}},
+		},
 		{`"true" is not a bool`, [][][]string{{{"7", "public", "users", "r", "", "true", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
-		{"view public.mine was dropped", [][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}}},
+		{
+			"view public.mine was dropped",
+			[][][]string{{{"7", "public", "mine", "v", "", "f", "", "f", "f", "f", "", "", "", "", "", "", "", "0", "f", "f", "1"}}},
+		},
 		{"11 values instead of 15", [][][]string{table, {{"7", "id", "20", "", "t", "", "", "f", "f", "f", "f"}}}},
 		{`"-1" is not an OID`, [][][]string{table, {{"7", "id", "-1", "", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
 		{`"-5" is not a number`, [][][]string{table, {{"7", "id", "20", "-5", "t", "", "", "f", "f", "f", "f", "", "", "1", "f"}}}},
