@@ -444,10 +444,8 @@ func (w *Waiter) enlist(b *budget) {
 
 // Lease is the last answer of a pool's node about its fence. It is immutable.
 type Lease struct {
-	At     time.Time      // before the node was asked
-	Fenced bool           // the node has a fence
-	View   bool           // its fence is behind a view: see fence.ReadEpoch
-	Epoch  topology.Epoch // least epoch whose map says correctly what the node's shard owns; 0 without a fence
+	At    time.Time      // before the node was asked
+	Epoch topology.Epoch // least epoch whose map says correctly what the node's shard owns; 0 without a fence
 }
 
 // Lease returns the node's last answer, nil before it was asked.

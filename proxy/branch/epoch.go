@@ -1,7 +1,6 @@
 package branch
 
 import (
-	"errors"
 	"strconv"
 	"time"
 
@@ -9,7 +8,6 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/lane"
 	"shardproxy/proxy/replicas"
-	"shardproxy/shard/fence"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
@@ -133,43 +131,22 @@ func (s *Map) stamp(b *Branch) error {
 func (s *Map) askFence(b *Branch, last *backend.Lease) (*backend.Lease, error) {
 	pool := b.Conn.Pool()
 	defer pool.Renewed()
-	at, outside := time.Now(), !b.Begun && b.Synced
+	outside := !b.Begun && b.Synced
 	if b.Conn.Status == 'E' {
-		return &backend.Lease{At: at}, nil // the transaction has failed there: only its end can follow
+		return &backend.Lease{At: time.Now()}, nil // the transaction has failed there: only its end can follow
 	}
-	view := last != nil && last.View
-	if !view { // a shard that is being adopted or restored may get its fence at any time
-		rows, err := b.Run(fence.IsInstalled)
-		if err != nil {
-			return nil, err
-		}
-		if len(rows) == 0 || rows[0][0] != "t" {
-			lease := &backend.Lease{At: at}
-			pool.SetLease(lease)
-			return lease, nil
-		}
-		view = rows[0][1] == "t"
-	}
-	rows, err := b.Run(fence.ReadEpoch(view))
-	var server *lane.ServerError
-	if errors.As(err, &server) {
-		pool.SetLease(nil)
-		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s cannot be read: %s", s.client.ShardName(b.Shard), server.Message).
+	lease, latest, err := s.cluster.Level.ReadLease(s.client.ShardName(b.Shard), last != nil, b.Run)
+	if server, ok := err.(*lane.ServerError); ok {
+		err = wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s cannot be read: %s", s.client.ShardName(b.Shard), server.Message).
 			WithHint("shardctl fence check tells what is wrong with it.")
+	}
+	if _, refused := err.(*wire.Error); refused {
+		pool.SetLease(nil)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if len(rows) != 1 || len(rows[0]) != 3 {
-		return nil, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", s.client.ShardName(b.Shard)).
-			WithHint("shardctl fence install mends it.")
-	}
-	if refusal := s.cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
-		pool.SetLease(nil)
-		return nil, refusal
-	}
-	lease := &backend.Lease{At: at, Fenced: true, View: view, Epoch: topology.Epoch(backend.ParseUint(rows[0][0]))}
-	if outside || rows[0][1] == "read committed" {
+	if outside || latest {
 		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch {
 			// The epoch went back: a dump may have been restored on the server. New connections are checked for that.
 			s.cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })

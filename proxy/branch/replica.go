@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"shardproxy/proxy/attempt"
-	"shardproxy/proxy/backend"
 	"shardproxy/proxy/replicas"
-	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -72,18 +70,14 @@ func (s *Set) ConfirmReplicas() error {
 		if b.Node == nil {
 			continue
 		}
-		rows, err := b.Run(fence.IsInstalled)
-		if err == nil && len(rows) == 1 && rows[0][0] == "t" {
-			rows, err = b.Run(fence.ReadEpoch(rows[0][1] == "t"))
-			if err == nil && (len(rows) != 1 || topology.Epoch(backend.ParseUint(rows[0][0])) > s.client.StampEpoch()) {
-				err = &attempt.ReplicaError{Err: wire.Errorf(wire.CodeSerializationFailure, "key ranges of shard %s have moved", s.client.ShardName(b.Shard))}
-			} else if err == nil {
-				if refusal := s.cluster.Level.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
-					err = &attempt.ReplicaError{Err: refusal}
-				}
-			}
+		shard := s.client.ShardName(b.Shard)
+		lease, _, err := s.cluster.Level.ReadLease(shard, false, b.Run)
+		if err == nil && lease.Epoch > s.client.StampEpoch() {
+			err = wire.Errorf(wire.CodeSerializationFailure, "key ranges of shard %s have moved", shard)
 		}
-		if err != nil {
+		if _, refused := err.(*wire.Error); refused {
+			return &attempt.ReplicaError{Err: err}
+		} else if err != nil {
 			return err
 		}
 	}

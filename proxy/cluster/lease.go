@@ -4,7 +4,9 @@ import (
 	"time"
 
 	"shardproxy/proxy/backend"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
+	"shardproxy/wire"
 )
 
 // RenewTime is how long a read waits for the primary's answer whether a replica may serve it.
@@ -26,9 +28,33 @@ func (s *Cluster) Leases() []LeaseInfo {
 	for _, p := range s.Pools.All() {
 		info := LeaseInfo{Key: p.Key()}
 		if lease := p.Lease(); lease != nil {
-			info.Fenced, info.Fence, info.Confirmed, info.Stale = lease.Fenced, lease.Epoch, lease.At, lease.Epoch > ours
+			info.Fenced, info.Fence, info.Confirmed, info.Stale = true, lease.Epoch, lease.At, lease.Epoch > ours
 		}
 		list = append(list, info)
 	}
 	return list
+}
+
+// ReadLease asks a node of a shard for the epoch of its fence. It refuses a shard of another feature level, such as one from an old backup.
+// known says that the node has given a lease before. latest is false if the query may have read from an older snapshot.
+func (g *LevelGuard) ReadLease(shard string, known bool, query func(sql string) ([][]string, error)) (_ *backend.Lease, latest bool, _ error) {
+	at := time.Now()
+	if !known {
+		if rows, err := query(fence.HasLevels); err != nil {
+			return nil, false, err
+		} else if len(rows) == 0 || rows[0][0] != "t" {
+			return nil, false, g.Note(topology.Levels{})
+		}
+	}
+	rows, err := query(fence.ReadEpoch)
+	if err != nil {
+		return nil, false, err
+	}
+	if len(rows) != 1 || len(rows[0]) != 3 {
+		return nil, false, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", shard).WithHint("shardctl fence install mends it.")
+	}
+	if refusal := g.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
+		return nil, false, refusal
+	}
+	return &backend.Lease{At: at, Epoch: topology.Epoch(backend.ParseUint(rows[0][0]))}, rows[0][1] == "read committed", nil
 }

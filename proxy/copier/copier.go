@@ -99,7 +99,7 @@ func (s *Copier) Run(ctx context.Context, t *router.Template, sql string) error 
 		return s.copyOut(ctx, c, parts)
 	case c.Nowhere: // no row can be stored, and any shard gives PostgreSQL's error for that
 		return s.fanout.RunOn(ctx, s.branches.Home.AnyShard(), sql, t.Traits.Write)
-		case c.Table.Kind.ByKey() && !copydata.SafeEncoding(s.copyEncoding(c)):
+	case c.Table.Kind.ByKey() && !copydata.SafeEncoding(s.copyEncoding(c)):
 		return wire.Errorf(wire.CodeFeatureNotSupported, "COPY in encoding %s cannot be split by key", s.copyEncoding(c)).
 			WithHint("SET client_encoding = 'UTF8'.")
 	}

@@ -12,7 +12,6 @@ import (
 	"shardproxy/proxy/quota"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
-	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -93,21 +92,12 @@ func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard,
 	defer pool.Renewed()
 	ctx, cancel := context.WithTimeout(ctx, cluster.RenewTime)
 	defer cancel()
-	lease := &backend.Lease{At: time.Now()}
-	var levels topology.Levels
-	err := of.Service.On(ctx, shard, func(c *backend.Conn) error {
-		rows, err := c.Rows(ctx, fence.IsInstalled)
-		if err != nil || rows[0][0] != "t" {
-			return err
-		}
-		lease.View = rows[0][1] == "t"
-		if rows, err = c.Rows(ctx, fence.ReadEpoch(lease.View)); err == nil {
-			lease.Fenced, lease.Epoch = true, topology.Epoch(backend.ParseUint(rows[0][0]))
-			levels = topology.ParseLevels(rows[0][2])
-		}
+	var lease *backend.Lease
+	err := of.Service.On(ctx, shard, func(c *backend.Conn) (err error) {
+		lease, _, err = of.Level.ReadLease(shard.Name, pool.Lease() != nil, func(sql string) ([][]string, error) { return c.Rows(ctx, sql) })
 		return err
 	})
-	if err != nil || of.Level.Note(levels) != nil {
+	if err != nil {
 		return nil
 	}
 	pool.SetLease(lease)

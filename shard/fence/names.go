@@ -18,15 +18,9 @@ const HistorySQL = `pg_catalog.concat(pg_catalog.to_char(pg_catalog.timezone('UT
 	CASE WHEN pg_catalog.current_setting('wal_level') OPERATOR(pg_catalog.=) 'logical' OR pg_catalog.to_regproc('pg_catalog.aurora_version') IS NULL
 	THEN pg_catalog.substr(pg_catalog.pg_walfile_name(pg_catalog.pg_current_wal_insert_lsn()), 1, 8) END)`
 
-// IsInstalled asks whether a shard has a fence, and whether shardproxy.fence is a view, as it is from feature level 1 on.
-const IsInstalled = "SELECT pg_catalog.to_regclass('shardproxy.fence') IS NOT NULL, pg_catalog.to_regclass('shardproxy.fence_state') IS NOT NULL"
+// HasLevels asks whether a shard has a fence of feature level 1 or above, which ReadEpoch needs.
+const HasLevels = "SELECT pg_catalog.to_regclass('shardproxy.fence_state') IS NOT NULL"
 
 // ReadEpoch asks for the epoch of the fence, for the isolation level of the transaction that reads it, and for the feature levels of the shard. Like
-// IsInstalled, it works under every setting of a session. So it goes past the view if there is one: a session of pg_dump may not read views.
-func ReadEpoch(view bool) string {
-	const sql = "SELECT epoch, pg_catalog.current_setting('transaction_isolation'), " + topology.LevelsSQL + " FROM shardproxy.fence"
-	if view {
-		return sql + "_state"
-	}
-	return sql
-}
+// HasLevels, it works under every setting of a session. So it goes past the view shardproxy.fence: a session of pg_dump may not read views.
+const ReadEpoch = "SELECT epoch, pg_catalog.current_setting('transaction_isolation'), " + topology.LevelsSQL + " FROM shardproxy.fence_state"

@@ -289,7 +289,7 @@ func (b *Builder) ready(ctx context.Context, query inspect.Query) error {
 	if err := b.checkTwoPhase(ctx, query); err != nil {
 		return err
 	}
-	if rows, err := query(ctx, fence.IsInstalled); err != nil || rows[0][0] != "t" {
+	if rows, err := query(ctx, "SELECT pg_catalog.to_regclass('shardproxy.fence') IS NOT NULL"); err != nil || rows[0][0] != "t" {
 		return cmp.Or(err, errors.New("the shard has no fence, which global indexes need: run shardctl fence install first"))
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 // Caller writes the calls by which a session reads and changes entries and keys.
 type Caller struct {
 	Secret  fence.Secret
-	Foreign bool // the client's encoding differs from the shards', so entries and keys are in hexadecimal digits: see Reported
+	Foreign bool // the client's encoding differs from the shards', so entries and keys are in hexadecimal digits: see Caller.Report
 }
 
 // Call is a statement with its parameters, in binary format.
@@ -135,7 +135,7 @@ func (c Caller) joined(array []byte) []byte {
 	return all
 }
 
-// readEntries is the SQL of an array of entries that comes as a parameter in the form of Reported.
+// readEntries is the SQL of an array of entries that comes as a parameter in the form of Caller.Report.
 func readEntries(parameter string, foreign bool) string {
 	list := parameter + "::pg_catalog.text[]"
 	if foreign {
