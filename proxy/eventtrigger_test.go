@@ -14,9 +14,11 @@ func TestEventTriggers(t *testing.T) {
 	function("note", "void", "INSERT INTO public.r VALUES (1, clock_timestamp())")
 	function("direct", "event_trigger", "UPDATE public.r AS x SET v = tg_tag")
 	function("calling", "event_trigger", "PERFORM public.Note ()")
+	c.does("CREATE PROCEDURE noting() LANGUAGE plpgsql AS 'BEGIN PERFORM public.note(); END'")
+	function("by_call", "event_trigger", "CALL public.noting()")
 	function("building", "event_trigger", "EXECUTE format('DELETE FROM %I', 'r')")
 	function("guard", "event_trigger", "RAISE 'no INSERT, UPDATE or DELETE rights are enough to drop a table'")
-	for _, name := range []string{"direct", "calling", "building"} {
+	for _, name := range []string{"direct", "calling", "by_call", "building"} {
 		c.want("CREATE EVENT TRIGGER e ON ddl_command_end EXECUTE FUNCTION "+name+"()", "E:0A000 Z:I")
 	}
 

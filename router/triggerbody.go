@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"slices"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -56,18 +57,28 @@ func assignedColumns(body string, table *topology.Table) (columns []string) {
 	return columns
 }
 
-// assignedNames returns the variables and fields that a body may change. Declarations, aliases and arguments of CALL count as changes.
+// assignedNames returns the variables and fields that a body may change. Declarations and arguments of CALL count as changes.
 func assignedNames(tree *script.Stmt) (names [][]string) {
+	var aliases []script.Variable
 	for _, s := range tree.All() {
 		names = append(names, s.Into...)
 		for _, v := range s.Variables {
-			names = append(names, []string{v.Name}, v.AliasFor)
+			if v.AliasFor != nil {
+				aliases = append(aliases, v)
+			} else {
+				names = append(names, []string{v.Name})
+			}
 		}
 		if s.Verb == script.SQL && s.Query.Tree.GetCallStmt() != nil {
 			sqltree.Walk(s.Query.Tree, func(n *pg.Node) {
 				fields := sqltree.Names(n.GetColumnRef().GetFields())
 				names = append(names, slices.DeleteFunc(fields, func(field string) bool { return field == "" })) // NEW.* is NEW
 			})
+		}
+	}
+	for _, alias := range slices.Backward(aliases) { // an alias may stand for an earlier one
+		if slices.ContainsFunc(names, func(name []string) bool { return slices.Contains(name, alias.Name) }) {
+			names = append(names, alias.AliasFor)
 		}
 	}
 	return names
@@ -123,7 +134,7 @@ func (a *catalog) functionWrites(name string, seen map[string]bool) bool {
 		}
 		return writesInText(r.textWithStrings(), writes) ||
 			r.tree.Contains(func(n *pg.Node) bool {
-				return isWrite(n) || writes(sqltree.Last(sqltree.Names(n.GetFuncCall().GetFuncname())))
+				return isWrite(n) || writes(sqltree.Last(sqltree.Names(cmp.Or(n.GetFuncCall(), n.GetCallStmt().GetFunccall()).GetFuncname())))
 			})
 	})
 }
