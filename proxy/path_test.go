@@ -171,3 +171,17 @@ func TestArgumentsOfExecuteAreAssigned(t *testing.T) {
 	}
 	c.want("EXECUTE paired(ROW(pi(), 'glad'))", "E:0A000 Z:I")
 }
+
+// TestResetAllEndsLocalValues: RESET ALL takes no snapshot, and also ends a value that a function has set.
+func TestResetAllEndsLocalValues(t *testing.T) {
+	k := newKit(t)
+	c := k.connect("application_name", "shop", "search_path", "public, pg_temp")
+	c.does("CREATE FUNCTION enter() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM set_config('app.tenant', '7', false); END $$")
+	for _, sql := range []string{
+		"BEGIN", "SET LOCAL application_name = 'other'", "RESET ALL", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+		"SELECT enter()", "SET LOCAL search_path = nowhere", "RESET ALL", "SELECT count(*) FROM t", "COMMIT",
+	} {
+		c.does(sql)
+	}
+	c.want("SELECT concat(current_setting('app.tenant', true), current_setting('application_name'))", "T D:shop C:SELECT 1 Z:I")
+}

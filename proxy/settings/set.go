@@ -245,17 +245,25 @@ func (s *Keeper) resetLocal(ctx context.Context, name string) error {
 	if isRole(name) || name == "seed" {
 		return nil
 	}
-	sql := "SET LOCAL " + topology.Identifier(name) + " TO DEFAULT"
-	if value, ok := s.params.LoginValue(name); ok {
-		sql = setLocalSQL(backend.Setting{Name: name, Value: value})
+	to := topology.Identifier(name) + " TO DEFAULT"
+	value, atLogin := s.params.LoginValue(name)
+	if atLogin {
+		to = topology.Identifier(name) + " TO " + backend.Literal(value)
 	}
-	if _, err := s.fanout.RunEverywhere(ctx, sql); err != nil {
+	now, later := "SET "+to, "SET LOCAL "+to                              // code may have set a value that outlives the transaction, but not on a shard that joins later
+	if atLogin && (name == "search_path" || name == "temp_tablespaces") { // SET would take the list for one name. This way takes a snapshot
+		now, later = backend.NoSettings.Difference(backend.NoSettings.With(name, value)), setLocalSQL(backend.Setting{Name: name, Value: value})
+	}
+	if _, err := s.fanout.RunEverywhere(ctx, now); err != nil {
 		return err
 	}
-	if err := s.followLocal(name); err != nil {
-		return err
+	value, err := s.show(s.branches.FirstBegun(), name)
+	if err == nil {
+		delete(s.expected.latest, name)
+		s.params.SetLocal(name, value)
+		s.tx.Note(transaction.Logged{SQL: later, Settings: s.params.Settings, Sets: backend.Setting{Name: name, Value: value}})
 	}
-	return s.overrideLocal(name)
+	return err
 }
 
 // show returns the value of a parameter on a branch.
