@@ -83,6 +83,9 @@ func (s *service) upgradeIfSafe(ctx context.Context, u *upgrade.Upgrader) (obsta
 	if err != nil {
 		return "", err
 	}
+	if inUse && s.elder != nil {
+		return "the upgrade would stop that process from serving", nil
+	}
 	// Clients of a single database may still write to it directly. shardctl adopt makes its catalog without the mark of init.
 	plain := !snap.Schema.HasIndexSchema() && !slices.ContainsFunc(tables, func(t fence.Table) bool { return snap.Schema.Tables[t.TableName].Fenced })
 	adopts := len(snap.Shards) == 1 && (snap.Schema.Levels.Adopting || plain && (inUse || s.keeper != nil && !byInit))

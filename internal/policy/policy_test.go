@@ -144,6 +144,7 @@ const policy = `
 	topology topology/catalog topology/keeper                           < rebalance/coordinator
 	topology/inspect shard/marker                                       < rebalance/coordinator
 	rebalance/mover shard/fence pgx pgconn errgroup                     < operate/join
+	shard/globalindex                                                   < operate/join
 	topology topology/catalog topology/keeper                           < operate/join
 	topology/inspect topology/fingerprint                               < operate/join
 	changes/consumers changes/publication                               < operate/join

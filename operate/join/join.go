@@ -11,6 +11,7 @@ import (
 	"shardproxy/internal/sqlstate"
 	"shardproxy/internal/timelimit"
 	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
 	"shardproxy/topology/inspect"
@@ -123,7 +124,7 @@ func (a *addition) begin(ctx context.Context) (err error) {
 // prepare does everything for which clients do not have to wait.
 func (a *addition) prepare(ctx context.Context) error {
 	if _, fenced, err := fence.Read(ctx, a.old.query); err != nil || !fenced {
-		return refuse(notInState, "shardctl fence install, then repeat this.",
+		return refuse(notInState, "shardctl upgrade, then repeat this.",
 			"shard %s has no fence, so a proxy with an old map could write to reference tables and leave the new shard out", a.old.name)
 	}
 	if err := a.fits(ctx); err != nil {
@@ -135,6 +136,10 @@ func (a *addition) prepare(ctx context.Context) error {
 	var err error
 	if a.schema, err = inspect.LoadSchemaAlone(ctx, a.old.query, a.Keeper.Snapshot().Rules); err != nil {
 		return failed("the schema of shard "+a.old.name+" cannot be read", err)
+	}
+	if lacking := globalindex.Lacking(a.schema); len(a.others) == 1 && len(lacking) > 0 { // an adoption has not come to its end
+		return refuse(notInState, "shardctl upgrade, then repeat this.",
+			"the unique index %s has no global index yet, so two shards could store the same value", lacking[0].Unique.Name)
 	}
 	a.tables = tablesOf(a.schema, topology.OnEvery)
 	if err := a.pastTriggers(ctx, a.tables); err != nil {

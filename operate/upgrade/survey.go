@@ -1,12 +1,15 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"sync"
+	"time"
 
+	"shardproxy/internal/sleep"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -45,6 +48,11 @@ func (u *Upgrader) Obstacle(ctx context.Context, inUse bool) (string, error) {
 		return "", err
 	}
 	err = u.Proxies.RefuseOlder(ctx)
+	if inUse && !found.unfenced && !u.FileMap { // after a restart of the catalog, older proxies need up to five seconds to connect again
+		for end := time.Now().Add(2 * u.LeaseTime); err == nil && time.Now().Before(end); {
+			err = cmp.Or(sleep.For(ctx, busyPause), u.Proxies.RefuseOlder(ctx))
+		}
+	}
 	if older, ok := errors.AsType[*OlderProxiesError](err); ok {
 		return "older proxies run: " + strings.Join(older.Names, "; "), nil
 	}

@@ -78,7 +78,11 @@ func (s *change) bringValidated(ctx context.Context, list []ddl.Validated) error
 	}
 	want := make([]string, len(list))
 	for i, v := range list {
-		r, _ := s.planned().ReferrerOf(v.Table, v.Key) // the planner lists only foreign keys to tables of keys
+		r, ok := s.planned().ReferrerOf(v.Table, v.Key)
+		if !ok { // an earlier release has left an adoption unfinished
+			return wire.Errorf(wire.CodeObjectNotInPrerequisite, "a foreign key of table %v is not ready to be checked across shards", v.Table).
+				WithHint("Run shardctl upgrade first.")
+		}
 		want[i] = globalindex.WantCounterparts(&r, v.Rows)
 	}
 	if err := s.InvolveAll(ctx); err != nil {
