@@ -36,7 +36,11 @@ func (w *Watch) Hear(it topology.HealthItem) {
 	name, ours := strings.CutPrefix(it.Key, healthPrefix)
 	if !ours {
 		if shard, used := strings.CutPrefix(it.Key, usePrefix); used {
-			w.noteUse(shard, 0) // the peer has just announced the use to all proxies
+			w.noteUse(shard, 0)                                              // the peer has just announced the use to all proxies
+			if s := w.known(shard); s != nil && s.mine.Load() && s.rests() { // the peer relies on this proxy's looks
+				s.again.Store(true)
+				w.hasten()
+			}
 		}
 		return
 	}

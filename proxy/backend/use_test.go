@@ -75,6 +75,11 @@ func TestUnusedShardsAreLeftAlone(t *testing.T) {
 			if got := looks(10*time.Minute, false); got != [2]int64{} {
 				t.Errorf("%d proxies, all clients silent: the primaries were asked %d times in a minute, want 0 and 0", proxies, got)
 			}
+			w.proxies[user].watch.Shard(&shards[0]).Wake(ctx)
+			if got := looks(10*time.Minute, true); got[0] < 50 {
+				t.Errorf("%d proxies, a client is back at one of them: the primary was asked %d times in a minute, want about 60", proxies, got[0])
+			}
+			looks(10*time.Minute, false)
 			w.promote(0, 1)
 			for i, p := range w.proxies {
 				s := p.watch.Shard(&shards[0])

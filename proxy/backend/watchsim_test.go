@@ -169,8 +169,11 @@ func (p *simProxy) packet() (items []topology.HealthItem) {
 // gossip has each proxy send its packets of one tick.
 func (w *simWorld) gossip(random *rand.Rand) {
 	for _, p := range w.proxies {
-		for range 4 {
+		for i := range 4 {
 			to := w.proxies[random.IntN(len(w.proxies))]
+			if len(w.proxies) <= 4 { // memberlist chooses different members, so among few none is left out
+				to = w.proxies[i%len(w.proxies)]
+			}
 			for _, it := range p.packet() {
 				if to.take(it) {
 					to.watch.Hear(it)
