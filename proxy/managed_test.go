@@ -24,6 +24,7 @@ func TestAurora(t *testing.T) {
 		shards[0].Nodes = []topology.Node{{Host: "127.0.0.1", Port: between.port(), Database: "postgres"}}
 		cfg.Topology = kitTopology(t, shards)
 	})
+	k.upgrade(nil)
 	c := k.connect()
 	insert := func(shard, n int) string { return "INSERT INTO t VALUES (" + itoa(k.keyOn(shard, n)) + ", 'a')" }
 	for _, sql := range []string{
