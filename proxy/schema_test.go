@@ -88,3 +88,23 @@ func TestSchemaFollowsChanges(t *testing.T) {
 		t.Errorf("several at a time (-shard +proxy):\n%s", diff)
 	}
 }
+
+// TestSchemaIsReadBehindLockedCatalog: a read of the changed schema that times out at Parse or Bind begins again.
+func TestSchemaIsReadBehindLockedCatalog(t *testing.T) {
+	k := newKit(t)
+	c, locker := k.connect(), k.directTo(shardDatabases()[0])
+	c.does("BEGIN")
+	locker.does("BEGIN; LOCK pg_policy")
+	c.send(join(run("CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1'"))...)
+	waits := map[string]bool{}
+	waitFor(t, "a second read of the schema", func() bool {
+		for _, since := range k.ask(0, "SELECT waitstart FROM pg_locks WHERE waitstart IS NOT NULL AND relation = 'pg_policy'::regclass") {
+			waits[since] = true
+		}
+		return len(waits) > 1 || k.count(0, "SELECT 1 FROM pg_locks WHERE waitstart < now() - interval '1s'") > 0
+	})
+	locker.does("COMMIT")
+	if got := c.roundTrip(); !strings.HasSuffix(got, "C:CREATE FUNCTION Z:T") {
+		t.Errorf("CREATE FUNCTION gives %s, want its tag", got)
+	}
+}

@@ -59,7 +59,8 @@ func (s *Schema) readChanges(ctx context.Context, b *Branch, known *topology.Sch
 	for range impatientReads {
 		schema, changes, err := read(ctx, batch.With("SET LOCAL lock_timeout = '200ms'"), s.cluster.Snapshot().Schema, s.stmt.Snap.Rules, s.tx.Changes, ours)
 		var e *lane.ServerError
-		if !errors.As(err, &e) || b.Conn.Status != 'T' || e.Code != "55P03" && e.Code != wire.CodeInternalError { // XX000: a table was dropped meanwhile
+		passes := errors.Is(err, inspect.ErrDropped) || errors.As(err, &e) && (e.Code == wire.CodeLockNotAvailable || e.Code == wire.CodeInternalError)
+		if !passes || b.Conn.Status != 'T' { // XX000 passes, as it says that a table was dropped meanwhile
 			return schema, changes, err
 		}
 	}
@@ -112,6 +113,8 @@ func (s *Schema) Look(b *Branch, settings string, queries ...string) ([][][]stri
 	}
 	b.Sync() // after an error the server skips everything up to Sync
 	b.Query("ROLLBACK TO "+savepoint+"; RELEASE "+savepoint, lane.QueryHidden)
+	b.OwnErrors = true // a lock on a catalog can time out there
+	defer func() { b.OwnErrors = false }()
 	var results [][][]string
 	err := b.ReceiveEach(0, func(r lane.Reply) {
 		if r == lane.ExecuteHidden {

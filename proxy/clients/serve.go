@@ -6,8 +6,10 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"slices"
 	"time"
 
+	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/output"
 	"shardproxy/wire"
@@ -77,7 +79,7 @@ func (c *Client) serve(ctx context.Context) (err error) {
 			c.Waiter.Task.AnnounceBlocking()
 		}
 		if err := c.session.Handle(ctx, typ, body); err != nil {
-			return c.goodbye(err)
+			return c.goodbye(c.explained(err))
 		}
 	}
 }
@@ -154,4 +156,15 @@ func (c *Client) leaveSafely() {
 func (c *Client) countBytes() {
 	c.Cluster.Stats.Received.Add(c.In.BytesRead)
 	c.Cluster.Stats.Sent.Add(c.In.BytesWritten)
+}
+
+// explained returns XX000 for an error that would otherwise close the connection without a word, and logs it.
+func (c *Client) explained(err error) error {
+	is := func(known error) bool { return errors.Is(err, known) }
+	if errors.As(err, new(*wire.Error)) || errors.As(err, new(*output.ClientError)) || c.cut.Load() ||
+		slices.ContainsFunc([]error{wire.ErrMalformed, wire.ErrTooLong, backend.ErrHungUp, context.Canceled}, is) {
+		return err
+	}
+	c.Logger().Warn("a session ends with an unexpected error", "error", err)
+	return wire.Fatalf(wire.CodeInternalError, "internal error in session %d", c.ID).WithHint("The log of the proxy has the cause.")
 }

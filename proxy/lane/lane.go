@@ -33,10 +33,11 @@ type Lane struct {
 	Probed  bool // it was sent nothing since the last question for its identity or report
 
 	// The caller sets these for its next answers, and clears them afterwards.
-	KeepTag bool              // QueryReply: the tag goes to Lane.Tag, not to the client
-	Silent  bool              // the client gets no ParameterStatus
-	Restore func(*wire.Error) // see execute.Fragment.Restore
-	Head    []byte            // RowDescription that the client gets instead of the backend's, which knows less of the columns
+	KeepTag   bool              // QueryReply: the tag goes to Lane.Tag, not to the client
+	OwnErrors bool              // the proxy gets the errors of its own Parse and Bind too, so that it can try again
+	Silent    bool              // the client gets no ParameterStatus
+	Restore   func(*wire.Error) // see execute.Fragment.Restore
+	Head      []byte            // RowDescription that the client gets instead of the backend's, which knows less of the columns
 
 	// The results of the proxy's own statements.
 	Tag               string     // the last command tag that the client was not sent
@@ -69,6 +70,8 @@ type owedAnswer struct {
 	Reply
 	text  *FilledText    // how the client's prepared statement was changed; or nil
 	timed *FilledText    // how Owner.Fill has changed the text; or nil
+	late  bool           // see DelayHead
+	head  []byte         // the delayed RowDescription, until the first row or the tag
 	into  *rowbuf.Buffer // takes the rows of executeCollect; nil: they are dropped
 }
 

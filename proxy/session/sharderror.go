@@ -60,7 +60,8 @@ func (s *answers) passError(b *branch.Branch, e *wire.Error, m []byte, want lane
 	if e.Code == wire.CodeInsufficientPrivilege && (want == lane.ExecuteHidden || want == lane.QueryHidden) && s.cluster.Schema.Secret() == nil {
 		s.cluster.Schema.Changed() // the shards may have a secret by now
 	}
-	if want == lane.QueryHidden || want == lane.QueryTag || want == lane.ExecuteHidden || want == lane.ExecuteReport || want == lane.ParseProbe {
+	if want == lane.QueryHidden || want == lane.QueryTag || want == lane.ExecuteHidden || want == lane.ExecuteReport || want == lane.ParseProbe ||
+		b.OwnErrors && (want == lane.ParseHidden || want == lane.BindHidden) {
 		return (*lane.ServerError)(e)
 	}
 	if s.out.Muted() {

@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"errors"
 	"fmt"
 
 	"shardproxy/topology"
@@ -162,7 +163,7 @@ func (l *loader) takeTables(rows [][]string) error {
 		case "v", "m":
 			t.Kind, t.Stored = topology.View, kind == "m"
 			if t.Definition == "" { // the view is gone: pg_get_viewdef sees commits that are newer than the snapshot of the SELECT around it
-				return fmt.Errorf("view %v was dropped meanwhile", t.TableName)
+				return fmt.Errorf("view %v %w", t.TableName, ErrDropped)
 			}
 		}
 		l.tables[oid] = t
@@ -177,3 +178,6 @@ func parsePlacementComment(text string) (fenced bool, comment string) {
 	}
 	return text != "", text
 }
+
+// ErrDropped says that an object has gone during a read of the schema. A further read may succeed.
+var ErrDropped = errors.New("was dropped meanwhile")
