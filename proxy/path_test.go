@@ -146,6 +146,7 @@ func TestArgumentsOfExecuteAreAssigned(t *testing.T) {
 	for _, sql := range []string{
 		"PREPARE total(int) AS SELECT sum(id) + $1 FROM boards",
 		"EXECUTE total(1.6)", "EXECUTE total(true)", "EXECUTE total('1'::text)", "EXECUTE total('x')", "EXECUTE total((SELECT 1))", "EXECUTE total",
+		"PREPARE board AS INSERT INTO boards VALUES ($1, $1) RETURNING id", "EXECUTE board(1 + 1)", "EXECUTE board(50 + 1)",
 		"PREPARE plain AS SELECT sum(id) FROM boards", "EXECUTE plain(1)",
 		"SET extra_float_digits = -5; SET datestyle = SQL; SET timezone = 'Asia/Kolkata'",
 		"PREPARE weigh(float8, timestamptz) AS UPDATE pins SET weight = $1, at = $2",

@@ -99,7 +99,7 @@ func (s *Dispatcher) Run(ctx context.Context, r Routed, out *execute.Sink) error
 // RunOnRemembered is Run for a statement whose one shard may be the wrong one.
 func (s *Dispatcher) RunOnRemembered(ctx context.Context, r Routed) error {
 	f := s.statementOf(r.Template, r.Shards, r.SQL, r.Bound).AsWritten(r.Shards[0])
-	f.Heads = !s.stmt.Extended
+	f.Heads, f.Effect = !s.stmt.Extended, effectOf(r.Template)
 	return s.constraints.RunRecalled(ctx, r.Template, f)
 }
 
@@ -132,7 +132,7 @@ func (s *statement) run(ctx context.Context, out *execute.Sink) error {
 			return err
 		}
 		f := s.AsWritten(s.Shards[0])
-		f.Heads = out.Describes
+		f.Heads, f.Effect = out.Describes, effectOf(t)
 		return s.RunReporting(ctx, t, f)
 	case t.Utility.Explain.Timed > 0:
 		return s.explainTimed(ctx)
@@ -163,4 +163,12 @@ func (s *statement) begin(asWritten bool) {
 	s.stmt.BeginAnswer()
 	s.stmt.Tables = t.Tables
 	s.constraints.ExpectOnCopies(len(t.Routing.Reads) > 0 || t.Kind == router.All && asWritten, t.Kind == router.All && t.Traits.Write)
+}
+
+// effectOf returns execute.Writes for a statement that PostgreSQL runs to its end before the first row.
+func effectOf(t *router.Template) execute.Effect {
+	if len(t.Written) > 0 && !t.IsQuery() {
+		return execute.Writes
+	}
+	return execute.Reads
 }

@@ -43,6 +43,9 @@ func (s *Sender) Queue(b *branch.Branch, p execute.Fragment, first, rows bool) {
 			answer = lane.ExecuteTag
 		}
 		b.RunHeaded(p.Prepared.Name, p.Bind, answer, p.Heads && first && rows)
+		if p.Effect == execute.Writes && !s.stmt.Extended {
+			b.DelayHead()
+		}
 	case !rows:
 		b.Query(p.SQL, lane.QueryTag)
 	case first:

@@ -127,3 +127,10 @@ func (l *Lane) RunNoticed(sql string) error {
 	_, err := l.Run(sql)
 	return err
 }
+
+// DelayHead follows RunHeaded of a write for a simple Query. There PostgreSQL sends no RowDescription if the write fails.
+func (l *Lane) DelayHead() {
+	for i := l.next; i < len(l.expect); i++ {
+		l.expect[i].late = l.expect[i].Reply == describeRows
+	}
+}

@@ -94,7 +94,7 @@ func (l *Lane) answer() (failed error) {
 		}
 	}
 	for {
-		typ, err := l.Conn.Forward(dst, stop)
+		typ, err := l.forward(dst, stop)
 		if err != nil {
 			return l.StreamError(err)
 		}
@@ -137,6 +137,18 @@ func (l *Lane) answer() (failed error) {
 			return err
 		}
 	}
+}
+
+// forward passes messages to dst up to one of the types in stop, with a delayed RowDescription before the first row or the tag.
+func (l *Lane) forward(dst wire.Sink, stop *wire.Types) (typ byte, err error) {
+	if o := &l.expect[l.next]; o.head != nil && dst != nil {
+		if typ, err = l.Conn.Forward(dst, stopsQuiet); err != nil || typ != 'D' && typ != 'C' {
+			return typ, err
+		}
+		dst.Write(o.head)
+		o.head = nil
+	}
+	return l.Conn.Forward(dst, stop)
 }
 
 // beginAnswer returns the types of the messages that the proxy reads of an answer, and where the others go; nil: they are dropped.
@@ -291,6 +303,10 @@ func (l *Lane) takeMessage(want Reply, typ byte, m []byte) (ends bool) {
 	case 'T', 'n':
 		if want == describeKept {
 			l.Described = append([]byte(nil), m...)
+			return true
+		}
+		if l.expect[l.next].late && typ == 'T' {
+			l.expect[l.next+1].head = slices.Clone(m)
 			return true
 		}
 		if l.Head != nil && typ == 'T' {
