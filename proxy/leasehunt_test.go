@@ -141,20 +141,24 @@ func TestClientsCannotPassFences(t *testing.T) {
 	}
 }
 
-// TestHoldOfALargeBind: one that is passed on while it comes in waits for the end of a hold, too.
+// TestHoldOfALargeBind: the Bind waits for the end of a hold, whether its shard key comes before the large value or behind it.
 func TestHoldOfALargeBind(t *testing.T) {
-	k := newKit(t)
-	first := k.srv.Snapshot()
-	k.hold(topology.Moving{ID: 1, Source: "s1", Target: "s2", Hold: first.Epoch + 2, Ranges: first.Ranges()[:1]})
-	c := k.connect()
-	c.send(join(run("INSERT INTO t VALUES ($1, $2)", itoa(k.keyOn(0, 0)), strings.Repeat("x", 2*session.StreamAbove)))...)
-	waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
-	k.flip()
-	if got := c.answer("Z"); got != "1 2 C:INSERT 0 1 Z:I" {
-		t.Errorf("held: %s, want 1 2 C:INSERT 0 1 Z:I", got)
-	}
-	if got := k.rowsOf("true"); got != [kitShards]int{0, 1, 0} {
-		t.Errorf(`rowsOf("true") = %v, want %v`, got, [kitShards]int{0, 1, 0})
+	for keyAt, sql := range []string{"INSERT INTO t VALUES ($1, $2)", "INSERT INTO t VALUES ($2, $1)"} {
+		t.Run(sql, func(t *testing.T) {
+			k := newKit(t)
+			k.held()
+			c := k.connect()
+			values := [2]string{itoa(k.keyOn(0, 0)), strings.Repeat("x", 2*session.StreamAbove)}
+			c.send(join(run(sql, values[keyAt], values[1-keyAt]))...)
+			waitFor(t, "it waits", func() bool { return k.srv.Stats.Held.Load() == 1 })
+			k.flip()
+			if got := c.answer("Z"); got != "1 2 C:INSERT 0 1 Z:I" {
+				t.Errorf("held: %s, want 1 2 C:INSERT 0 1 Z:I", got)
+			}
+			if got := k.rowsOf("true"); got != [kitShards]int{0, 1, 0} {
+				t.Errorf(`rowsOf("true") = %v, want %v`, got, [kitShards]int{0, 1, 0})
+			}
+		})
 	}
 }
 

@@ -224,7 +224,7 @@ func (s *pipeline) bindLarge(ctx context.Context, body int) error {
 		return err
 	}
 	s.stmt.Entries = router.Entries{} // the beginning of the message may have lacked values
-	return s.bind(ctx, m[5:])
+	return s.handleWithRetries(ctx, 'B', m[5:])
 }
 
 // largeTarget is target for a Bind message of which only the beginning has been read. If it finds one shard, it also

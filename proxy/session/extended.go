@@ -34,18 +34,24 @@ func (s *pipeline) handle(ctx context.Context, typ byte, body int) error {
 	default:
 		var m []byte
 		if m, err = s.client.NextMessage(body); err == nil {
-			for again := true; again; {
-				err = s.handleMessage(ctx, typ, m[5:])
-				if again = typ == 'P' || typ == 'B' || typ == 'D'; again { // these have no effect if they fail, so they can be handled again
-					again, err = s.locate.Retry(ctx, err)
-				}
-			}
+			err = s.handleWithRetries(ctx, typ, m[5:])
 		}
 	}
 	if err != nil && !s.rounds.retryOnPrimary(err) {
 		return s.fail(err)
 	}
 	return nil
+}
+
+// handleWithRetries handles a message that is in memory. Parse, Bind and Describe have no effect if they fail, so they can wait for another map.
+func (s *pipeline) handleWithRetries(ctx context.Context, typ byte, body []byte) (err error) {
+	for again := true; again; {
+		err = s.handleMessage(ctx, typ, body)
+		if again = typ == 'P' || typ == 'B' || typ == 'D'; again {
+			again, err = s.locate.Retry(ctx, err)
+		}
+	}
+	return err
 }
 
 func (s *pipeline) handleMessage(ctx context.Context, typ byte, body []byte) error {
