@@ -186,3 +186,25 @@ func TestResetAllEndsLocalValues(t *testing.T) {
 	}
 	c.want("SELECT concat(current_setting('app.tenant', true), current_setting('application_name'))", "T D:shop C:SELECT 1 Z:I")
 }
+
+func TestResetAllNeedsNoPrivilege(t *testing.T) {
+	k := newKit(t)
+	c := k.connect()
+	for _, sql := range []string{"BEGIN", "SET LOCAL track_functions = pl", "SET LOCAL ROLE plain", "RESET ALL"} {
+		c.does(sql)
+	}
+	const state = "concat(current_setting('role'), '/', current_setting('track_functions'))"
+	c.wantOnAll("RESET ALL", state, "plain/none")
+	c.does("COMMIT")
+	c.wantOnAll("COMMIT", state, "none/none")
+}
+
+func TestLocalDefaultOfReadMode(t *testing.T) {
+	c := newKit(t).connect("shardproxy.read", "primary")
+	c.does("SET shardproxy.read = replica")
+	c.does("BEGIN")
+	c.want("SET LOCAL shardproxy.read TO DEFAULT", "C:SET Z:T")
+	c.want("SHOW shardproxy.read", "T D:primary C:SHOW Z:T")
+	c.does("COMMIT")
+	c.want("SHOW shardproxy.read", "T D:replica C:SHOW Z:I")
+}

@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"cmp"
 	"time"
 
 	"shardproxy/proxy/cluster"
@@ -23,12 +24,12 @@ const exactLeast = 5 * time.Millisecond
 // ReadMode gives the value of shardproxy.read that is in force. The transaction's goes before the session's, then come
 // those of the startup message, the user and the configuration.
 func (s *Reads) ReadMode() topology.ReadMode {
-	for _, m := range [...]topology.ReadMode{s.block.Read, s.Mode, s.Base, s.client.User.Read} {
-		if m.From != topology.ReadUnset {
-			return m
-		}
-	}
-	return s.cluster.Live().Reads.Mode
+	return cmp.Or(s.block.Read, s.Mode, s.DefaultMode())
+}
+
+// DefaultMode returns the mode to which RESET shardproxy.read leads.
+func (s *Reads) DefaultMode() topology.ReadMode {
+	return cmp.Or(s.Base, s.client.User.Read, s.cluster.Live().Reads.Mode)
 }
 
 // ChooseMode decides whether the current statement may read from replicas, and sets Reads.Now. It may if it is the only statement of its transaction,

@@ -17,7 +17,7 @@ import (
 // setOwn runs SET and RESET of the proxy's own parameters: shardproxy.*.
 func (s *Keeper) setOwn(ctx context.Context, set *router.SetStmt) error {
 	if set.Verb == router.SetDefault || set.Value == "" {
-		set = &router.SetStmt{Name: set.Name, Verb: router.SetDefault}
+		set = &router.SetStmt{Name: set.Name, Verb: router.SetDefault, Local: set.Local && set.Name == parameters.ReadSetting}
 	}
 	switch set.Name {
 	case parameters.ReadSetting:
@@ -97,6 +97,8 @@ func (s *Keeper) setRead(set *router.SetStmt) error {
 			return wire.Errorf(wire.CodeInvalidParameterValue, "invalid value for parameter \"%s\": %v", parameters.ReadSetting, err)
 		}
 		tag = "SET"
+	} else if set.Local {
+		mode, tag = s.reads.DefaultMode(), "SET"
 	}
 	switch {
 	case !set.Local:

@@ -232,7 +232,7 @@ func (s *Keeper) resetAll(ctx context.Context) error {
 	}
 	s.params.Restore(want)
 	for _, name := range s.tx.LocalNames() {
-		if err := s.resetLocal(ctx, name); err != nil {
+		if err := s.resetAsSetter(ctx, name); err != nil {
 			return err
 		}
 	}
@@ -240,11 +240,42 @@ func (s *Keeper) resetAll(ctx context.Context) error {
 	return nil
 }
 
-// resetLocal is the part of RESET ALL for a parameter of SET LOCAL.
-func (s *Keeper) resetLocal(ctx context.Context, name string) error {
+// resetAsSetter is resetLocal with the role that has set the parameter. RESET ALL needs no privilege, but the reset of one parameter does.
+func (s *Keeper) resetAsSetter(ctx context.Context, name string) error {
 	if isRole(name) || name == "seed" {
 		return nil
 	}
+	setter := s.tx.RoleOfLocal(name)
+	b, err := s.branches.Use(ctx, s.branches.Home.AnyShard())
+	if err != nil {
+		return err
+	}
+	current, err := s.show(b, "role")
+	if err != nil {
+		return err
+	} else if current == setter {
+		return s.resetLocal(ctx, name)
+	}
+	if err := s.setLocalRole(ctx, setter); err != nil {
+		return err
+	}
+	if err := s.resetLocal(ctx, name); err != nil {
+		return err
+	}
+	return s.setLocalRole(ctx, current)
+}
+
+func (s *Keeper) setLocalRole(ctx context.Context, role string) error {
+	sql := "SET LOCAL role TO " + backend.Literal(role)
+	_, err := s.fanout.RunEverywhere(ctx, sql)
+	if err == nil {
+		s.tx.Note(transaction.Logged{SQL: sql, Settings: s.params.Settings, Sets: backend.Setting{Name: "role", Value: role}})
+	}
+	return err
+}
+
+// resetLocal is the part of RESET ALL for a parameter of SET LOCAL.
+func (s *Keeper) resetLocal(ctx context.Context, name string) error {
 	to := topology.Identifier(name) + " TO DEFAULT"
 	value, atLogin := s.params.LoginValue(name)
 	if atLogin {

@@ -1,6 +1,7 @@
 package transaction
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -81,6 +82,21 @@ func (b *Block) LocalValue(name string) (string, bool) {
 		}
 	}
 	return "", false
+}
+
+// RoleOfLocal returns the role that has last given a parameter a local value.
+func (b *Block) RoleOfLocal(name string) (role string) {
+	var local string
+	for _, e := range b.log {
+		switch e.Sets.Name {
+		case "role":
+			local = cmp.Or(e.Sets.Value, "none")
+		case name:
+			ofSession, _ := e.Settings.Get("role")
+			role = cmp.Or(local, ofSession, "none")
+		}
+	}
+	return role
 }
 
 // LocalNames returns the parameters that SET LOCAL has set, apart from the modes of the transaction.
