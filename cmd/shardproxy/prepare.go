@@ -22,6 +22,7 @@ import (
 
 const (
 	prepareAgain  = time.Second           // pause after a failure that may pass
+	surveyPause   = 50 * time.Millisecond // for each shard, between two surveys of a proxy that waits for the operator
 	levelAgain    = 50 * time.Millisecond // between two looks at the schema in force, which ask no server
 	progressEvery = 5 * time.Second       // between two lines of the log about a step that takes long
 	devMendTime   = time.Minute           // for a dev cluster that lacks nothing essential. Even a slow machine needs less
@@ -50,7 +51,7 @@ func (s *service) prepare(ctx context.Context) error {
 			return fmt.Errorf("the cluster needs shardctl upgrade, so this version cannot take over from a running process: %s", obstacle)
 		case obstacle != "":
 			s.noteObstacle(obstacle)
-			limited, cancel := context.WithTimeout(ctx, prepareAgain)
+			limited, cancel := context.WithTimeout(ctx, max(prepareAgain, surveyPause*time.Duration(len(s.server.Snapshot().Shards))))
 			_ = s.awaitUpgrade(limited) // the loop asks again
 			cancel()
 		}

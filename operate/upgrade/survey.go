@@ -48,7 +48,8 @@ func (u *Upgrader) Obstacle(ctx context.Context, inUse bool) (string, error) {
 		return "", err
 	}
 	err = u.Proxies.RefuseOlder(ctx)
-	if inUse && !found.unfenced && !u.FileMap { // after a restart of the catalog, older proxies need up to five seconds to connect again
+	// After a restart of the catalog, older proxies need up to five seconds to connect again.
+	if inUse && !found.unfenced && !u.FileMap && !found.complete && len(u.Map().Moving()) == 0 {
 		for end := time.Now().Add(2 * u.LeaseTime); err == nil && time.Now().Before(end); {
 			err = cmp.Or(sleep.For(ctx, busyPause), u.Proxies.RefuseOlder(ctx))
 		}
