@@ -65,8 +65,8 @@ func (s *Settler) commitsAtOnce() bool {
 	return !s.stmt.Extended || s.stmt.Attempt.Try.Runs || len(next) > 0 && next[0] == 'S' // a try is the only statement only if Sync follows its Execute
 }
 
-// beginAlone begins the transaction of a statement that commitsAtOnce, and listens for its changes, by one message that nobody waits for. Should a
-// cancel hit that message, the statement runs without a transaction. It cannot lose an entry then, as the shard refuses a change that nobody listens to.
+// beginAlone begins the transaction of a statement that commitsAtOnce, and turns its report on, by one message that nobody waits for. Should a
+// cancel hit that message, the statement runs without a transaction. It cannot lose an entry then, as the shard refuses such a change while its report is off.
 func (s *Settler) beginAlone(ctx context.Context, shard topology.ShardID) error {
 	b, err := s.branches.Use(ctx, shard)
 	if err != nil || !s.changes.reports || b.Pending() && !b.Synced || len(s.branches.All) != 1 {
@@ -84,7 +84,7 @@ func (s *Settler) runAndAskReport(b *branch.Branch, p execute.Fragment) (string,
 	if !s.meetsCopies() && !s.client.Routes.Snap.AnyHeld() {
 		// ON CONFLICT needs the report if a value is taken: see taken.
 		request.WritesOwn = len(s.changes.conflicts) == 0 && !slices.ContainsFunc(s.changes.gives, func(d topology.Drawn) bool { return d.Arbiter })
-		// The record keeps a restore point waiting, so it is not for a transaction that may last.
+		// An uncommitted decision record keeps a restore point waiting. So it is written ahead only if COMMIT follows at once.
 		if s.changes.commitFollows && s.cluster.Schema.Secret() != nil {
 			request.GID, request.Participant = s.tx.RecordAhead(b)
 		}

@@ -19,7 +19,7 @@ import (
 //	admit ──► start ──► try ──► route ──► execute ──► afterwards
 //
 // runner.run takes all steps. The extended protocol takes admit, try and route at Bind, and the others at Execute.
-// A feature that concerns all statements belongs in one of the steps, and never in an entry.
+// A feature that concerns all statements belongs in one of the steps, and never in an entry point.
 
 // run runs a request and gives the client its answer, but not ReadyForQuery.
 func (s *runner) run(ctx context.Context, r *request) error {
@@ -34,7 +34,7 @@ func (s *runner) run(ctx context.Context, r *request) error {
 	if err != nil {
 		return err
 	}
-	if !to.interpreted && !r.deferred { // the statements of a routine count, and the one that fires a trigger
+	if !to.interpreted && !r.deferred { // the load of a routine is noted for its statements; that of a trigger for the firing statement
 		s.noteHeat(t, r.filled, len(to.shards))
 	}
 	return s.execute(ctx, r, to)

@@ -52,7 +52,7 @@ func (s *runner) destination(r *request) ([]topology.ShardID, error) {
 	t := r.template
 	s.stmt.Args.Keys.Reset()
 	s.locate.SetArgs(r.sql, r.literals, r.params)
-	if r.deferred { // the statement that has fired it has waited for holds, and a binding of the session is not for other rows
+	if r.deferred { // the firing statement has waited for holds, and SET shardproxy.shard does not apply to a trigger's rows
 		return s.locate.ByPlan(t, &s.stmt.Args)
 	}
 	if c, open := s.tx.Cursors[t.State.Cursor]; open && t.State.Cursor != "" && r.prepared != nil {

@@ -9,7 +9,7 @@ import (
 	"shardproxy/wire"
 )
 
-// request is one execution of a planned statement. Each entry builds one: Query, Bind, SQL EXECUTE, COPY of a query, a routine, and a trigger.
+// request is one execution of a planned statement. Each entry point builds one: Query, Bind, SQL EXECUTE, COPY of a query, a routine, and a trigger.
 type request struct {
 	template *router.Template
 	sql      string
