@@ -51,6 +51,9 @@ func (c Caller) Change(changes []Change, before ...string) Call {
 // else each of gone becomes the one at its place in came. copies says that the shard may have unowned rows, which must not change.
 func (c Caller) ChangeKeys(keys string, gone, came []byte, copies bool) Call {
 	call := Call{Function(keys) + "(" + c.twoLists() + ")", [][]byte{gone, came}}
+	if c.Secret != nil && len(gone) <= arrayHead { // new keys start no cascade
+		return Call{"SELECT " + Function(keys) + "(" + c.twoLists() + ", $3::pg_catalog.bytea, false)", c.provenChange(keys, gone, came)}
+	}
 	if c.Secret != nil {
 		call = Call{
 			"shardproxy_index.change_keys(" + topology.Literal(keys) + "::pg_catalog.text, " + c.twoLists() + ", $3::pg_catalog.bytea)",
@@ -119,11 +122,13 @@ func (c Caller) provenChange(name string, gone, came []byte) [][]byte {
 	return [][]byte{gone, came, c.Secret.Prove("change "+name, c.joined(gone), c.joined(came))}
 }
 
+// arrayHead is the number of bytes before the first element of an array in binary format. An empty array may be shorter.
+const arrayHead = 20
+
 // joined gives the elements of an array in binary format one after another, in the encoding of the database.
 func (c Caller) joined(array []byte) []byte {
-	const head = 20 // of an array with one dimension; an empty one is shorter
 	all := make([]byte, 0, len(array))
-	for left := array[min(head, len(array)):]; len(left) > 0; {
+	for left := array[min(arrayHead, len(array)):]; len(left) > 0; {
 		end := 4 + binary.BigEndian.Uint32(left)
 		if c.Foreign {
 			all, _ = hex.AppendDecode(all, left[4:end]) // a shard has written the digits

@@ -156,7 +156,7 @@ END $b$, (SELECT c.conname FROM pg_constraint c WHERE c.conrelid = name::regclas
 		WHERE a.attrelid = source AND a.attnum > 0 AND NOT a.attisdropped;
 	END IF;
 
-	PERFORM shardproxy_index.define(name || '(text[], text[]) RETURNS text' || definer, format($b$
+	PERFORM shardproxy_index.define(name || '(text[], text[]) RETURNS text SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off' || definer, format($b$
 DECLARE
 	shardproxy_removed bigint;
 BEGIN
@@ -165,11 +165,11 @@ BEGIN
 		RETURN NULL;
 	END IF;
 	IF $1 <> '{}' THEN
-		DELETE FROM %1$s WHERE ctid IN (SELECT e.at
+		DELETE FROM %1$s WHERE ctid = ANY (ARRAY(SELECT e.at
 			FROM (SELECT c::%1$s AS entry, row_number() OVER (PARTITION BY c) AS n FROM unnest($1) c) gone,
 			LATERAL (SELECT shardproxy_entry.ctid AS at, row_number() OVER (ORDER BY shardproxy_entry.ctid) AS n FROM %1$s shardproxy_entry
 				WHERE shardproxy_entry.shardproxy_place = (gone.entry).shardproxy_place AND shardproxy_entry *= gone.entry) e
-			WHERE e.n = gone.n);
+			WHERE e.n = gone.n));
 		GET DIAGNOSTICS shardproxy_removed = ROW_COUNT;
 		IF shardproxy_removed < cardinality($1) AND current_setting('transaction_isolation') !~ '^read' AND obj_description(%1$L::regclass, 'pg_class') !~ '^being filled' THEN
 			RAISE serialization_failure USING MESSAGE = 'could not serialize access: the entry of a row is newer than the snapshot of its shard', HINT = 'Run the transaction again.';

@@ -226,7 +226,7 @@ END $$;
 CREATE OR REPLACE FUNCTION shardproxy_index.tell_lost_keys() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	keys text := left(TG_TABLE_NAME, -5);
-	counted boolean := obj_description(TG_RELID, 'pg_class') IS NOT NULL; -- the rows are counterparts
+	counted boolean; -- the rows are counterparts
 	key text; -- of a row r, as text
 	was text;
 	now text;
@@ -234,7 +234,12 @@ DECLARE
 BEGIN
 	IF current_setting('shardproxy.move', true) NOT IN ('', 'keys') OR TG_TABLE_SCHEMA <> 'shardproxy_index' OR right(TG_TABLE_NAME, 5) <> '/here' THEN
 		RETURN NULL;
+	ELSIF TG_OP = 'DELETE' THEN
+		IF NOT EXISTS (SELECT FROM gone) THEN -- the cascade runs for each deleted parent, and most have no children
+			RETURN NULL;
+		END IF;
 	END IF;
+	counted := obj_description(TG_RELID, 'pg_class') IS NOT NULL;
 	SELECT format('ROW(%s%s)::text', CASE WHEN counted THEN 'r.shardproxy_tag, r.shardproxy_child, false, ' END, string_agg(format('r.%I', attname), ', ' ORDER BY attnum)) INTO key
 	FROM pg_attribute WHERE attrelid = format('shardproxy_index.%I', keys)::regclass AND attnum > 0 AND NOT attisdropped;
 	IF counted THEN
@@ -287,10 +292,14 @@ END $$;
 
 -- late says whether a foreign key that leads to a table of keys is checked at the end of the transaction. PostgreSQL keeps what SET CONSTRAINTS has said to
 -- itself, so follow_constraints notes it: as [name, deferred], with the name * for ALL. A comment tells constraints apart that the user has made DEFERRABLE.
-CREATE OR REPLACE FUNCTION shardproxy_index.late(c pg_constraint) RETURNS boolean LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-	SELECT coalesce((SELECT (e ->> 1)::boolean FROM json_array_elements(concat('[', rtrim(current_setting('shardproxy.constraints', true), ','), ']')::json) WITH ORDINALITY s(e, at)
-		WHERE (c.condeferred OR obj_description(c.oid, 'pg_constraint') = 'DEFERRABLE') AND e ->> 0 IN ('*', c.conname) ORDER BY at DESC LIMIT 1), c.condeferred)
-$$;
+CREATE OR REPLACE FUNCTION shardproxy_index.late(c pg_constraint) RETURNS boolean LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	IF coalesce(current_setting('shardproxy.constraints', true), '') = '' THEN
+		RETURN c.condeferred;
+	END IF;
+	RETURN coalesce((SELECT (e ->> 1)::boolean FROM json_array_elements(concat('[', rtrim(current_setting('shardproxy.constraints', true), ','), ']')::json) WITH ORDINALITY s(e, at)
+		WHERE (c.condeferred OR obj_description(c.oid, 'pg_constraint') = 'DEFERRABLE') AND e ->> 0 IN ('*', c.conname) ORDER BY at DESC LIMIT 1), c.condeferred);
+END $$;
 
 -- follow_constraints notes what SET CONSTRAINTS has said, no names for ALL. Constraints that the user has not made DEFERRABLE stay as they were.
 CREATE OR REPLACE FUNCTION shardproxy_index.follow_constraints(names text[], deferred boolean) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -314,10 +323,12 @@ END $$;
 
 -- references_of gives the foreign keys of a table that lead to tables of keys. A statement on a partitioned table fires no statement triggers of its partitions, so their
 -- own foreign keys are among them.
-CREATE OR REPLACE FUNCTION shardproxy_index.references_of(child oid) RETURNS SETOF pg_constraint LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION shardproxy_index.references_of(child oid) RETURNS SETOF pg_constraint
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 BEGIN
-	RETURN QUERY SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace
-		WHERE x.conrelid = ANY (child || ARRAY(SELECT relid::oid FROM pg_partition_tree(child))) AND x.contype = 'f' AND (x.conrelid = child OR x.conparentid = 0);
+	RETURN QUERY SELECT x.* FROM pg_constraint x
+		WHERE x.conrelid = ANY (child || ARRAY(SELECT relid::oid FROM pg_partition_tree(child))) AND x.contype = 'f' AND (x.conrelid = child OR x.conparentid = 0)
+			AND (SELECT k.relnamespace FROM pg_class k WHERE k.oid = x.confrelid) = 'shardproxy_index'::regnamespace;
 END $$;
 
 -- postpone_keys has these foreign keys wait until the end of the client's statement. check_keys then has them checked.

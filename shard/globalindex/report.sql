@@ -5,7 +5,7 @@
 -- the next one, as each addition copies it; later ones are longer, so that there are not too many.
 --
 -- A client can write these settings, too. So each addition gets a seal in a second setting: the role that tells, the size, and a hash that needs the key of that role.
-CREATE OR REPLACE FUNCTION shardproxy_index.tell(entries text, gone boolean, list text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION shardproxy_index.tell(entries text, gone boolean, list text[]) RETURNS void LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	most CONSTANT int := 20000; -- entries that are added together
 	part text := current_setting('shardproxy.telling', true);
@@ -15,9 +15,6 @@ DECLARE
 	bytes bytea;
 	key bytea;
 BEGIN
-	IF list IS NULL THEN
-		RETURN;
-	END IF;
 	IF part IS NULL OR part = '' THEN
 		RAISE EXCEPTION USING ERRCODE = '55000', SCHEMA = 'shardproxy_index', CONSTRAINT = 'shardproxy_untold',
 			MESSAGE = 'this statement changes unique values that other shards have to know of',
