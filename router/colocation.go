@@ -104,7 +104,7 @@ func (t *Template) routeByParent(
 	snap *topology.Snapshot, a *Args, home *Finder, hash topology.KeyHash, dst []topology.ShardID, from int,
 ) ([]topology.ShardID, *Error) {
 	if t.Kind == Insert && a.LookUpCache != nil && a.Entries.Met == nil && !snap.AnyHeld() && !t.mayReadParent() {
-		if key, ok := a.LookUpCache.find(Entry{*home, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
+		if key, ok := a.LookUpCache.Find(Entry{*home, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
 			a.Keys.Note(key)
 			return addShard(dst, from, snap.Owner(key)), nil
 		}

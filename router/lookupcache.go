@@ -36,7 +36,8 @@ func (c *LookUpCache) slotsOf(entries string, place int64) (uint64, []cacheSlot)
 
 func (s *cacheSlot) hash() uint64 { return s.check.Load() ^ s.key.Load() }
 
-func (c *LookUpCache) find(e Entry) (topology.KeyHash, bool) {
+// Find returns the remembered shard key of the row that has an entry. The row may have another one by now.
+func (c *LookUpCache) Find(e Entry) (topology.KeyHash, bool) {
 	hash, slots := c.slotsOf(e.Entries.Name, e.Place)
 	for i := range slots {
 		if key := slots[i].key.Load(); slots[i].check.Load()^key == hash {

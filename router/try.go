@@ -75,7 +75,7 @@ func (t *Template) Shard(snap *topology.Snapshot, a *Args, cache *LookUpCache) (
 	if len(try.keys) == 0 {
 		lead = ByHistory
 		for _, e := range try.entries(a) {
-			if key, ok := cache.find(e); ok {
+			if key, ok := cache.Find(e); ok {
 				note(key)
 			}
 		}

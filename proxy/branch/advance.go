@@ -13,7 +13,7 @@ func (tx *Transaction) TakeReport(b *Branch) (globalindex.Report, error) {
 	if b.report = nil; err != nil {
 		return r, err
 	}
-	b.Reports = r.More
+	b.Reports, b.HasReported = r.More, true
 	if r.XID != "" {
 		b.identity = transaction.Identity{XID: r.XID, History: r.History}
 		b.noteIdentity(false)

@@ -83,6 +83,8 @@ type inBlock struct {
 	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD, or has a table of collected rows
 	read    bool // it has read rows or entries
 
+	HasReported bool // only then can its foreign keys be waiting for keys: see TakeReport
+
 	// Statements for entries do a part of the commit in two phases ahead. These are names of that commit: see Transaction.gidFor.
 	recordOf string             // the shard has the record of its decision
 	namedIn  string             // that record names this shard

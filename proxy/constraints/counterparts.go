@@ -16,6 +16,32 @@ import (
 
 // locateParents is locate.Locator.Locate for keys that shards have reported. The result is also nil if the proxy cannot hash them.
 func (s *Settler) locateParents(ctx context.Context, keys string, wanted []wantedKey) ([][]topology.KeyHash, error) {
+	l, hashes := s.hashParents(keys, wanted)
+	if l == nil {
+		return nil, nil
+	}
+	located, err := s.locate.Locate(ctx, l, hashes, nil)
+	if len(l.Entries) == 1 && len(located) == 1 && len(located[0]) == 1 {
+		s.cluster.LookUpCache.Note(l.Entries[0].Name, hashes[0].Signed(), located[0][0])
+	}
+	return located, err
+}
+
+// rememberedParent returns the shard on which the proxy has last seen the parent of a statement's only key.
+func (s *Settler) rememberedParent(keys string, wanted []wantedKey) (topology.ShardID, bool) {
+	if len(wanted) != 1 || wanted[0].moved {
+		return 0, false
+	}
+	l, hashes := s.hashParents(keys, wanted)
+	if l == nil || len(l.Entries) != 1 {
+		return 0, false
+	}
+	key, ok := s.cluster.LookUpCache.Find(router.Entry{Finder: router.Finder{Entries: l.Entries[0]}, Place: hashes[0].Signed()})
+	return s.client.Routes.Snap.Owner(key), ok
+}
+
+// hashParents returns the way to the parents of some keys, and the hash of each key. Both are nil if the proxy cannot hash the keys.
+func (s *Settler) hashParents(keys string, wanted []wantedKey) (*topology.Locator, []topology.KeyHash) {
 	schema := s.branches.Schema.Current()
 	l := schema.ParentLocator(keys)
 	if l == nil {
@@ -34,7 +60,7 @@ func (s *Settler) locateParents(ctx context.Context, keys string, wanted []wante
 		}
 		hashes[i] = topology.FromSigned(place)
 	}
-	return s.locate.Locate(ctx, l, hashes, nil)
+	return l, hashes
 }
 
 // childShards returns the shards on which the children of some counterparts may be, in the order of the map.
@@ -79,10 +105,15 @@ func (s *Settler) childShards(ctx context.Context, keys string, list []globalind
 }
 
 // lockParents locks the parents with some keys, adds their counterparts, and returns the keys that it has found.
-// It asks the shard to which the entry of a parent leads.
+// It asks the remembered shard of a parent, and then the shard to which its entry leads.
 // A parent without an entry can only be new in this transaction. All shards are asked if the parent is not where its entry says, or if entries cannot tell.
 func (s *Settler) lockParents(ctx context.Context, keys string, wanted []wantedKey) (found map[string]bool, err error) {
 	found = make(map[string]bool)
+	if shard, ok := s.rememberedParent(keys, wanted); ok {
+		if err = s.lockOn(ctx, shard, keys, wanted, found); err != nil || len(found) > 0 {
+			return found, err
+		}
+	}
 	for again := true; again && err == nil; {
 		again, err = s.lockLocated(ctx, keys, wanted, found)
 	}

@@ -184,7 +184,7 @@ func (s *Settler) checkKeys() error {
 	check := s.cluster.Schema.Statement(globalindex.CheckKeys(true))
 	var branches []*branch.Branch
 	for _, b := range s.branches.All {
-		if b.Begun && b.Node == nil {
+		if b.Begun && b.Node == nil && b.HasReported {
 			b.Ask(check, lane.BindNothing)
 			if err := s.fanout.PushOwn(b); err != nil {
 				return err
