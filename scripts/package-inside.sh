@@ -44,6 +44,7 @@ grep -E 'transactions meanwhile|each once' demo.log
 echo "== The command of the unit, as its user, with the example configuration"
 shardproxy dev --dir /tmp/dev --ephemeral --shards 2 --replicas 0 --servers-only >dev.log 2>&1 &
 servers=$!
+trap '[ -z "${SHARDCTL_DSN-}" ] || shardctl shutdown || true; kill "$servers"' EXIT # after a failure, mmdebstrap would wait for them
 await test -s /tmp/dev/dev.json
 catalog=$(sed -n 's/^ *"catalog": "\(.*\)".*/\1/p' /tmp/dev/dev.json)
 # The network is that of the machine around this root, so the ports are free ones, and clients use the Unix socket.
@@ -57,7 +58,9 @@ service=$!
 export SHARDCTL_DSN="host=/run/shardproxy port=6432 user=admin password=$password"
 await shardctl status
 shardctl status | grep -F "shardproxy $version"
-[ "$(psql -XqAt 'host=/run/shardproxy port=6432 user=app password=app dbname=app' -c 'CREATE TABLE users (id int PRIMARY KEY)' \
+app='host=/run/shardproxy port=6432 user=app password=app dbname=app'
+await psql -X "$app" -c '' # the console answers before the shards are prepared
+[ "$(psql -XqAt "$app" -c 'CREATE TABLE users (id int PRIMARY KEY)' \
 	-c 'INSERT INTO users VALUES (1), (2), (3), (4)' -c 'SELECT sum(id) FROM users')" = 10 ]
 await test -s /var/lib/shardproxy/map
 
@@ -69,6 +72,7 @@ shardctl shutdown
 wait "$service"
 kill "$servers"
 wait "$servers"
+trap - EXIT
 
 echo "== Remove keeps the configuration, and purge does not"
 dpkg --remove shardproxy >apt.log
