@@ -69,14 +69,26 @@ func (c *Conn) quiet() bool { return c.Buffered() == 0 && !wire.Spoke(c.Conn()) 
 func (c *Conn) Rows(ctx context.Context, sql string, args ...string) ([][]string, error) {
 	var bind []byte
 	if len(args) > 0 {
-		bind = binary.BigEndian.AppendUint16([]byte{0, 0}, uint16(len(args)))
-		for _, a := range args {
-			bind = append(binary.BigEndian.AppendUint32(bind, uint32(len(a))), a...)
-		}
-		bind = append(bind, 0, 0)
+		bind = bindOfTexts(args)
 	}
 	c.appendStatement(sql, nil, bind)
 	return c.rows(ctx, nil)
+}
+
+// RowsByName is Rows for a statement that the backend has prepared.
+func (c *Conn) RowsByName(ctx context.Context, name string, args ...string) ([][]string, error) {
+	out := wire.AppendBind(c.Append(), "", name, bindOfTexts(args))
+	c.SetAppended(wire.AppendEmpty(wire.AppendExecute(out, "", 0), 'S'))
+	return c.rows(ctx, nil)
+}
+
+// bindOfTexts returns the body of Bind after the names, for parameters and results as text.
+func bindOfTexts(args []string) []byte {
+	bind := binary.BigEndian.AppendUint16([]byte{0, 0}, uint16(len(args)))
+	for _, a := range args {
+		bind = append(binary.BigEndian.AppendUint32(bind, uint32(len(a))), a...)
+	}
+	return append(bind, 0, 0)
 }
 
 // Execute is Rows for a statement of which only the command tag matters. bind is the body of Bind after the names, nil for a simple Query.

@@ -113,25 +113,38 @@ func (n *Numbers) draw(ctx context.Context, as Drawer, batch []*NumberRequest) e
 	})
 }
 
-// execute runs a prepared statement in one Query with the Drawer.Preamble.
-func (n *Numbers) execute(ctx context.Context, c *backend.Conn, as Drawer, st *backend.Statement, arguments string) ([][]string, error) {
-	if !c.Has(st) {
-		if _, err := c.Rows(ctx, "PREPARE "+st.Name+" AS "+st.SQL); err != nil {
-			return nil, err
-		}
-		if evicted := c.Hold(st); evicted != "" {
-			if _, err := c.Rows(ctx, "DEALLOCATE "+evicted); err != nil {
-				return nil, err
-			}
-		}
+// prepare prepares a statement, unless the backend has it.
+func prepare(ctx context.Context, c *backend.Conn, st *backend.Statement) error {
+	if c.Has(st) {
+		return nil
 	}
-	n.stats.NumberStatements.Add(1)
+	_, err := c.Rows(ctx, "PREPARE "+st.Name+" AS "+st.SQL)
+	if err != nil {
+		return err
+	}
+	if evicted := c.Hold(st); evicted != "" {
+		_, err = c.Rows(ctx, "DEALLOCATE "+evicted)
+	}
+	return err
+}
+
+// execute runs a prepared statement in one Query with the Drawer.Preamble.
+func execute(ctx context.Context, c *backend.Conn, as Drawer, st *backend.Statement, arguments string) ([][]string, error) {
+	if err := prepare(ctx, c, st); err != nil {
+		return nil, err
+	}
 	return c.Rows(ctx, as.Preamble+"EXECUTE "+st.Name+"("+arguments+")")
 }
 
 // drawOne runs drawOneStatement for a request.
-func (n *Numbers) drawOne(ctx context.Context, c *backend.Conn, r *NumberRequest) error {
-	rows, err := n.execute(ctx, c, r.of.Drawer, drawOneStatement, backend.Literal(r.of.sequence))
+func (n *Numbers) drawOne(ctx context.Context, c *backend.Conn, r *NumberRequest) (err error) {
+	n.stats.NumberStatements.Add(1)
+	var rows [][]string
+	if r.of.Preamble != "" {
+		rows, err = execute(ctx, c, r.of.Drawer, drawOneStatement, backend.Literal(r.of.sequence))
+	} else if err = prepare(ctx, c, drawOneStatement); err == nil { // Bind costs the server less than EXECUTE
+		rows, err = c.RowsByName(ctx, drawOneStatement.Name, r.of.sequence)
+	}
 	if err != nil || len(rows) == 0 {
 		return err
 	}
@@ -151,7 +164,8 @@ func (n *Numbers) drawAll(ctx context.Context, c *backend.Conn, as Drawer, batch
 		counts, times = append(counts, strconv.Itoa(group[0].count)), append(times, strconv.Itoa(len(group)))
 	}
 	lease := n.newLease(time.Now())
-	rows, err := n.execute(ctx, c, as, drawStatement,
+	n.stats.NumberStatements.Add(1)
+	rows, err := execute(ctx, c, as, drawStatement,
 		fmt.Sprintf("ARRAY[%s], '{%s}', '{%s}', true", strings.Join(names, ", "), strings.Join(counts, ","), strings.Join(times, ",")))
 	if err != nil {
 		return err
