@@ -319,7 +319,7 @@ func (a *analysis) fillTemplate() {
 	t.Traits.Private = t.Traits.Temporary && (t.Kind == Any || t.Kind == Copy && len(t.Utility.Copy.Draws) == 0) &&
 		!t.Traits.First && !t.Effects.Opaque && !a.lateTemporaries()
 	if !a.env.Bound {
-		t.Effects.Numbers = append(a.numbers, a.drawn...)
+		t.Effects.Numbers, t.Effects.SetsNumbers = append(a.numbers, a.drawn...), a.setsEach
 		for _, l := range t.Effects.Reservations {
 			t.Effects.Numbers = append(t.Effects.Numbers, l.Sequence)
 			// Other arguments may need fewer numbers than Reservation.Usual, which leaves a gap.

@@ -190,6 +190,7 @@ type Effects struct {
 	PolicyValues []PolicyValue    // the values that the shards need to evaluate policies
 	Time         *TimeUse         // nil: it does not read the time of its transaction
 	Sets         bool             // its final step calls setval
+	SetsNumbers  bool             // it calls setval for one of Numbers
 	Numbers      []string         // sequences, as regclass reads them, that it draws from on the first shard; "": it may be any
 	Reservations []*Reservation   // sequences from which a function draws on a shard that does not have them
 	Awaited      []AwaitedKey     // foreign keys that are checked after the deferred statements of triggers
