@@ -73,6 +73,7 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*cluster.Live, err
 			Above: c.Limits.WavesAbove, Width: waves.Width{Shards: c.Limits.WaveShards, PerServer: c.Limits.WaveShardsPerServer},
 		},
 		UserTransactions: c.Limits.UserTransactions, KeyTransactions: c.Limits.KeyTransactions,
+		ProxyBlocks: c.Sequences.Blocks == "proxy",
 		Timeouts: cluster.Timeouts{
 			Query: c.Limits.QueryTimeout.Duration, IdleTransaction: c.Limits.IdleTransactionTimeout.Duration, IdleClient: c.Limits.ClientIdleTimeout.Duration,
 		},

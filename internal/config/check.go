@@ -69,6 +69,7 @@ func (c *Config) Check() []Problem {
 	}
 	k.gossip(c)
 	k.traces(&c.Traces)
+	k.oneOf("sequences.blocks", c.Sequences.Blocks, "session", "proxy")
 	k.oneOf("admin.page", c.Admin.Page, "off", "loopback", "tls", "any")
 	if c.Admin.Page == "tls" && c.Listen.TLSCert == "" {
 		k.addf("admin.page", "\"tls\" needs listen.tls_cert")

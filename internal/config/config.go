@@ -18,6 +18,7 @@ type Config struct {
 	Pool      Pool      `toml:"pool"`
 	Limits    Limits    `toml:"limits"`
 	Reads     Reads     `toml:"reads"`
+	Sequences Sequences `toml:"sequences"`
 	Moves     Moves     `toml:"moves"`
 	Placement Placement `toml:"placement"`
 	Streams   Streams   `toml:"streams"`
@@ -164,6 +165,11 @@ type Reads struct {
 	LagMax  Duration `toml:"lag_max"`
 	Near    []string `toml:"near"`
 	Weights []string `toml:"weights"`
+}
+
+// Sequences says who has the blocks of a sequence with CACHE.
+type Sequences struct {
+	Blocks string `toml:"blocks"`
 }
 
 // Moves bounds the load that moving rows between shards may cause.

@@ -61,6 +61,7 @@ func Default() *Config {
 			ClientWriteTimeout:  Duration{5 * time.Minute},
 		},
 		Reads:     Reads{Mode: "exact", LagMax: Duration{10 * time.Second}, Near: []string{}, Weights: []string{}},
+		Sequences: Sequences{Blocks: "session"},
 		Moves:     Moves{ReplicaLagBytes: 256 << 20}, // some seconds of a replica's work
 		Streams:   Streams{RetainedAlarm: 1 << 30},   // PostgreSQL's max_wal_size: above it, the WAL takes more disk than usual
 		ServerTLS: ServerTLS{SSLMode: "prefer"},

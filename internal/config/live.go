@@ -95,6 +95,7 @@ const keys = `
 	reads.lag_max               live
 	reads.near                  live
 	reads.weights               live
+	sequences.blocks            live
 	moves.copy_bytes_per_second live
 	moves.replica_lag_bytes     live
 	placement.reference_writes_alarm live

@@ -16,6 +16,8 @@ type blockLease struct {
 	version string // see Drawn
 	schema  uint64 // the lease is valid only for this Schema.Version, as a name or a privilege may change
 	until   time.Time
+
+	renewing bool // see Numbers.beginRenewal
 }
 
 // newLease returns the lease, without its version, that a statement sent now obtains.

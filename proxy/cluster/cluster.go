@@ -66,6 +66,9 @@ func (s *Cluster) Configure(live *Live) {
 	if before == nil {
 		return
 	}
+	if !live.ProxyBlocks { // they would miss a setval from now on
+		s.Numbers.Blocks.EndAll()
+	}
 	changed := func(p *backend.Pool) bool {
 		user := p.Key().User
 		return before.passwords[user] != now.passwords[user]
@@ -121,8 +124,9 @@ func (s *Cluster) Maintain(ctx context.Context) {
 	wg.Wait()
 }
 
-// SchemaChanged reads the schema again, soon: another proxy has changed it.
+// SchemaChanged reads the schema again, soon: another proxy has changed it. The same news comes after setval, so the proxy's blocks end.
 func (s *Cluster) SchemaChanged() {
+	s.Numbers.Blocks.EndAll()
 	s.Pools.SchemaChanged()
 	s.Journal.Changed()
 	s.Schema.Changed()

@@ -62,7 +62,7 @@ type Fixed struct {
 	Cluster  string // part of the names of prepared transactions
 	Database string // the one database that clients see
 
-	SchemaChanged func() // called after a session here has changed the schema; may be nil
+	SchemaChanged func() // called after a session here has changed the schema, or set a sequence that has ProxyBlocks; may be nil
 
 	// Prepare is called when Start has read the schema, before the first client is served. Its error ends Start. It may be nil.
 	Prepare func(context.Context) error
@@ -119,8 +119,9 @@ type Live struct {
 	FinishRows         int // how many rows it may collect; 0: no limit
 	FinishMemory       int // how many bytes of one subplan's rows it keeps in memory
 	Scatters           ScatterLimits
-	UserTransactions   int // transactions of one user at the same time on one shard; 0: no limit
-	KeyTransactions    int // transactions of one shard key at the same time; 0: no limit
+	UserTransactions   int  // transactions of one user at the same time on one shard; 0: no limit
+	KeyTransactions    int  // transactions of one shard key at the same time; 0: no limit
+	ProxyBlocks        bool // sessions share the blocks of sequences with CACHE
 	Reads              Reads
 	Timeouts           Timeouts
 

@@ -4,7 +4,7 @@
 //	                     ├ InForce, SchemaKeeper   the map that statements are planned with
 //	                     ├ Routes, Pools, Watch    the way from a user to the nodes of a shard
 //	                     ├ Turns, Shares           limits on users and keys
-//	                     ├ Numbers                 one statement for the numbers that sessions need from sequences
+//	                     ├ Numbers                 one statement for the numbers that sessions need from sequences; ProxyBlocks
 //	                     └ Stats
 //
 // The package knows no client and no session. Any goroutine may use a Cluster.

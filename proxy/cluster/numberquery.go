@@ -20,7 +20,8 @@ type Drawn struct {
 	// It may be "" for a sequence without CACHE.
 	Version string
 
-	cache int
+	cache            int
+	cycles, descends bool
 }
 
 // blockMax bounds a block, because the server calls nextval for each of its numbers. That leaves the backend's own cache empty.
@@ -39,7 +40,8 @@ var drawSQL = `WITH wanted AS MATERIALIZED (
 SELECT at, pg_catalog.concat_ws(' ', s::pg_catalog.oid, pg_catalog.pg_relation_filenode(s), ` +
 	`EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time())), cache_size,
 	CASE WHEN first IS NOT NULL THEN pg_catalog.array_prepend(first, ARRAY(SELECT pg_catalog.nextval(s) FROM pg_catalog.generate_series(2::bigint,
-		LEAST(times * size * ((numbers + size - 1) / size), 1.0 + pg_catalog.div(bound - first::numeric, increment))::bigint))) END
+		LEAST(times * size * ((numbers + size - 1) / size), 1.0 + pg_catalog.div(bound - first::numeric, increment))::bigint))) END,
+	cycle_option, increment < 0
 FROM (
 	SELECT *, CASE WHEN numbers > 0 AND (cycle_option OR pg_catalog.div(bound - pg_catalog.pg_sequence_last_value(s)::numeric, increment) IS DISTINCT FROM 0.0)
 		THEN pg_catalog.nextval(s) END AS first
@@ -76,7 +78,7 @@ func ParseDrawn(row []string) (*Drawn, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Drawn{Version: row[1], cache: cache}
+	d := &Drawn{Version: row[1], cache: cache, cycles: row[4] == "t", descends: row[5] == "t"}
 	for text := range strings.FieldsFuncSeq(row[3], func(c rune) bool { return c == '{' || c == ',' || c == '}' }) {
 		number, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
@@ -209,7 +211,8 @@ func (d *Drawn) divide(group []*NumberRequest) {
 	for _, r := range group {
 		part := min((r.count+size-1)/size*size, len(left))
 		if part > 0 || r.count == 0 {
-			r.Drawn, left = &Drawn{Numbers: left[:part:part], Version: d.Version}, left[part:]
+			r.Drawn = new(*d)
+			r.Drawn.Numbers, left = left[:part:part], left[part:]
 		}
 	}
 }

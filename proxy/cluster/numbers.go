@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"shardproxy/proxy/backend"
@@ -21,15 +22,18 @@ import (
 //
 // See docs/decisions/0014-sequences-live-on-the-first-shard.md.
 type Numbers struct {
+	Blocks ProxyBlocks
+
 	service *backend.Service
 	watch   *backend.Watch
 	inForce *InForce
 	stats   *Stats
 
-	lockWaits chan struct{} // has an element for each connection that waits for a locked sequence
+	lockWaits chan struct{}             // has an element for each connection that waits for a locked sequence
+	silent    atomic.Pointer[time.Time] // when the first shard last failed to renew a lease in time
 
-	mu     sync.Mutex                 // guards the fields below, and those of lines and requests
-	lines  map[sequenceAs]*numberLine // the sequence is "" for the line of all sequences
+	mu     sync.Mutex // guards the fields below, and those of lines and requests
+	lines  map[lineKey]*numberLine
 	leases map[sequenceAs]blockLease
 	sent   time.Time // when the last statement left
 	load   loadGauge
@@ -58,9 +62,14 @@ type NumberRequest struct {
 	line  *numberLine // nil once it is done or withdrawn
 }
 
+type lineKey struct {
+	sequenceAs      // the sequence is "" for the line of all sequences
+	leases     bool // see serveLeases
+}
+
 // numberLine exists while it has members. One goroutine serves it.
 type numberLine struct {
-	key     sequenceAs
+	key     lineKey
 	waiting []*NumberRequest // not sent yet
 	members int              // requests that wait or were sent
 	stop    context.CancelFunc
@@ -91,17 +100,26 @@ const (
 func newNumbers(s *Cluster) *Numbers {
 	return &Numbers{
 		service: s.Service, watch: s.Watch, inForce: s.InForce, stats: &s.Stats, lockWaits: make(chan struct{}, lockWaitsMax),
-		lines: make(map[sequenceAs]*numberLine), leases: make(map[sequenceAs]blockLease),
+		lines: make(map[lineKey]*numberLine), leases: make(map[sequenceAs]blockLease),
 	}
 }
 
 // Ask asks for count numbers, at most SharedNumbersMax. With 0 it only asks for Drawn.Version. A caller that stops waiting must call Withdraw.
 // task, if not nil, is woken when the request is done.
 func (n *Numbers) Ask(as Drawer, sequence string, count int, task *loop.Task) *NumberRequest {
-	r := &NumberRequest{Done: make(chan struct{}), of: sequenceAs{as, sequence}, count: count, task: task}
+	return n.ask(sequenceAs{as, sequence}, count, task, count == 0 && n.Witnessed(sequence))
+}
+
+// ask is Ask. Unless witnessed is set, only the first shard answers.
+func (n *Numbers) ask(of sequenceAs, count int, task *loop.Task, witnessed bool) *NumberRequest {
+	r := &NumberRequest{Done: make(chan struct{}), of: of, count: count, task: task}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.enqueue(r)
+	if witnessed {
+		n.join(lineKey{of, true}, r)
+	} else {
+		n.enqueue(r)
+	}
 	n.stats.NumberRequests.Add(1)
 	return r
 }
@@ -141,7 +159,7 @@ func (r *NumberRequest) finish(err error) {
 
 // enqueue puts r into the line of its sequence if there is one, else into that of its role. The caller holds mu.
 func (n *Numbers) enqueue(r *NumberRequest) {
-	key := r.of
+	key := lineKey{sequenceAs: r.of}
 	if n.lines[key] == nil {
 		key.sequence = ""
 	}
@@ -149,14 +167,17 @@ func (n *Numbers) enqueue(r *NumberRequest) {
 }
 
 // join puts r into a line, which it starts if necessary. The caller holds mu.
-func (n *Numbers) join(key sequenceAs, r *NumberRequest) {
+func (n *Numbers) join(key lineKey, r *NumberRequest) {
 	l := n.lines[key]
 	if l == nil {
 		ctx, stop := context.WithCancel(context.Background())
 		l = &numberLine{key: key, stop: stop}
-		if n.lines[key] = l; key.sequence == "" {
+		switch n.lines[key] = l; {
+		case key.leases:
+			go n.serveLeases(ctx, l)
+		case key.sequence == "":
 			go n.serve(ctx, l)
-		} else {
+		default:
 			go n.serveSequence(ctx, l)
 		}
 	}
@@ -189,7 +210,7 @@ func (n *Numbers) serve(ctx context.Context, l *numberLine) {
 			if !refused {
 				r.finish(nil)
 			} else if r.leave() {
-				n.join(r.of, r)
+				n.join(lineKey{sequenceAs: r.of}, r)
 			}
 		}
 		if more = len(l.waiting) > 0; !more {
@@ -205,7 +226,7 @@ func (n *Numbers) serveSequence(ctx context.Context, l *numberLine) {
 	var timedOut error // a timeout of the role has ended the wait for the lock
 	again := false
 	if sqlState(n.draw(ctx, l.key.Drawer, batch)) == wire.CodeLockNotAvailable {
-		err := n.awaitUnlocked(ctx, l.key)
+		err := n.awaitUnlocked(ctx, l.key.sequenceAs)
 		if code := sqlState(err); code == wire.CodeLockNotAvailable || code == wire.CodeQueryCanceled {
 			timedOut = err
 		}

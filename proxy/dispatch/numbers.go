@@ -38,7 +38,11 @@ func (s *Dispatcher) LearnNumbers(t *router.Template) error {
 	if len(t.Effects.Numbers) == 0 || b == nil {
 		return nil
 	}
-	return s.numbers.Learn(s.sequencesOf(t), s.asking(b))
+	sequences := s.sequencesOf(t)
+	if err := s.numbers.Learn(sequences, s.asking(b)); err != nil || !t.Effects.SetsNumbers {
+		return err
+	}
+	return s.numbers.AnnounceSetval(sequences, s.asking(b))
 }
 
 // asking returns a branch as package sequence uses it.

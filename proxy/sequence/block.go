@@ -10,6 +10,7 @@ import (
 )
 
 // block is what a session has left of the numbers that it took from a sequence with CACHE. As in PostgreSQL, each session has blocks of its own.
+// With cluster.ProxyBlocks, it only has the numbers that it cannot share.
 type block struct {
 	next, step int64
 	left       int
@@ -53,7 +54,7 @@ func (s *Numbers) nextNumbers(ctx context.Context, of router.Draw, n int) (list 
 		}
 	}
 	for len(list) < n {
-		drawn, err := s.drawNumbers(ctx, of, n-len(list))
+		drawn, err := s.takeOrDraw(ctx, of, n-len(list))
 		if err != nil {
 			return nil, err
 		}

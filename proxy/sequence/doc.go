@@ -3,7 +3,7 @@
 //
 // Numbers is the central type. It takes a number from the first of these that has one:
 //
-//	a sequence that COPY's transaction has locked ─► the last run of this round ─► the session's block ─► the first shard
+//	a sequence that COPY's transaction has locked ─► the last run of this round ─► the session's block ─► the proxy's block ─► the first shard
 //
 // A function draws by itself, on its own shard. Reservation gives that shard numbers in advance.
 package sequence

@@ -36,6 +36,10 @@ func (s *Numbers) Discard() { s.History, s.locked = History{}, nil }
 func (s *Numbers) Follow(t *router.Template) {
 	if t.Effects.Sets {
 		s.History.blocks = nil
+		if shared := s.session.ProxyBlocks(); shared != nil {
+			shared.EndAll()
+			s.session.EndPeerBlocks()
+		}
 	}
 	if t.State.TemporaryNumbers {
 		s.History.last = lastOfTemporary
@@ -59,7 +63,7 @@ func (s *Numbers) drawnOn(names []string, ask Backend) (map[string]int64, error)
 	list := make([]string, len(names))
 	for i, name := range names {
 		list[i] = backend.Literal(name)
-		delete(s.History.blocks, name) // the statement may have drawn later numbers, or called setval
+		s.endBlocks(name) // the statement may have drawn later numbers, or called setval
 	}
 	// Only a block of DO can go on after the error that a sequence was not used. DO gives no rows, so a setting carries the result.
 	const setting = "'shardproxy.numbers'"

@@ -83,7 +83,7 @@ func (q *lockedSequence) take(n int) ([]int64, error) {
 // SetLocked sets the locked sequences to the last numbers that were taken.
 func (s *Numbers) SetLocked(ctx context.Context) error {
 	for _, q := range s.locked {
-		delete(s.History.blocks, q.name)
+		s.endBlocks(q.name)
 		if _, err := s.session.QueryInTransaction(ctx,
 			fmt.Sprintf("SELECT pg_catalog.setval(%s, %d, %t)", backend.Literal(q.name), q.last, q.called)); err != nil {
 			return err

@@ -43,6 +43,13 @@ type Session interface {
 	// Leased reports whether the proxy knows, without a query, that the session may use a block of this version.
 	Leased(of router.Draw, version string) bool
 
+	// ProxyBlocks returns the blocks that sessions share, nil if each session has its own.
+	ProxyBlocks() *cluster.ProxyBlocks
+	// Refill is cluster.Numbers.Refill with the session's role.
+	Refill(of router.Draw)
+	// EndPeerBlocks tells the other proxies to drop their blocks. It does not wait for them.
+	EndPeerBlocks()
+
 	// SequenceOf evaluates an expression as regclass. The result is "" for NULL.
 	SequenceOf(ctx context.Context, expression string) (string, error)
 	// LastOfTemporary returns lastval of the backend that has the session's temporary sequences.
@@ -122,7 +129,10 @@ func (s *Numbers) Draw(ctx context.Context, d *router.Drawing, other func(router
 			if err != nil {
 				return nil, err
 			}
-			delete(s.History.blocks, one.Sequence)
+			s.endBlocks(one.Sequence)
+			if err := s.AnnounceSetval([]string{one.Sequence}, func(sql string) ([][]string, error) { return s.query(ctx, "", false, sql) }); err != nil {
+				return nil, err
+			}
 			if number = list[0]; one.Called {
 				s.note(one.Sequence, number)
 			}

@@ -20,6 +20,7 @@ type firstShard struct {
 }
 
 func (*firstShard) Schema() *topology.Schema                    { return new(topology.Schema) }
+func (*firstShard) ProxyBlocks() *cluster.ProxyBlocks           { return nil }
 func (*firstShard) ReadOnly() bool                              { return false }
 func (*firstShard) MayHaveAltered() bool                        { return false }
 func (*firstShard) DrawsInTransaction() bool                    { return false }

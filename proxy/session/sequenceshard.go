@@ -28,6 +28,23 @@ func (s *sequences) Leased(of router.Draw, version string) bool {
 	return s.cluster.Numbers.Leased(s.drawer(of.Identity), of.Sequence, version)
 }
 
+func (s *sequences) ProxyBlocks() *cluster.ProxyBlocks {
+	if !s.cluster.Live().ProxyBlocks {
+		return nil
+	}
+	return &s.cluster.Numbers.Blocks
+}
+
+func (s *sequences) Refill(of router.Draw) {
+	s.cluster.Numbers.Refill(s.drawer(of.Identity), of.Sequence)
+}
+
+func (s *sequences) EndPeerBlocks() {
+	if tell := s.cluster.Config.SchemaChanged; tell != nil {
+		tell()
+	}
+}
+
 // LastOfTemporary asks for the number that was taken last from a temporary sequence.
 func (s *sequences) LastOfTemporary() (int64, error) {
 	b := s.branches.Temporaries.Holder()
