@@ -238,6 +238,8 @@ func (st *state) describe(a *Advice) {
 // boundFactor is how many times its share of one statement the busiest shard must execute for a call, before the statement is a Bound.
 const boundFactor = 1.5
 
+const takesIDs = "takes ids from the first shard"
+
 // why names the largest cost of a statement.
 func why(s *shape, f *router.Footprint, l *load, z size) string {
 	spread := l.spread / z.shards
@@ -249,7 +251,7 @@ func why(s *shape, f *router.Footprint, l *load, z size) string {
 	case most == l.every:
 		return "reads every shard"
 	case most == l.numbers:
-		return "takes ids from the first shard"
+		return takesIDs
 	case most == l.first:
 		return "runs on the first shard"
 	case l.uneven > spread-s.weight/z.shards:

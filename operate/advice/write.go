@@ -94,6 +94,10 @@ func (a *Advice) writeBounds(w io.Writer) {
 	for _, b := range a.Bounds[:min(len(a.Bounds), boundsReported)] {
 		fmt.Fprintf(w, "  %.1f%%\t%s\t%.1f\t%s\t%s\n", 100*b.Share, percent(b.Calls, a.Calls), b.PerCall, b.Why, shorten(b.SQL))
 	}
+	if slices.ContainsFunc(a.Bounds, func(b Bound) bool { return b.Why == takesIDs }) {
+		fmt.Fprintln(w, "\nTo spare the first shard, give busy sequences a CACHE, such as 10000, and set sequences.blocks = \"proxy\". "+
+			"Ids from different proxies are then out of order.")
+	}
 }
 
 // Change describes the step without its table: "key repo_id".
