@@ -90,7 +90,7 @@ var LookUp = &Error{
 type lookup struct {
 	Finder
 	values []keySet           // of each column of the index
-	hashed map[int]*hashQuery // the columns whose values only a shard can hash: their values are nil
+	hashed map[int]*hashQuery // the columns whose values a shard may have to hash: their values are nil
 	late   bool               // the constraint is deferrable: a shard takes a copy beside a row with the same values
 	counts bool               // the statement is a query that gives at most one row for each entry
 }

@@ -171,7 +171,7 @@ func (a *placer) comparedValues(r *relation, u *topology.Unique, k int, entries 
 		padded := u.Keys[k].Type == "varchar" && slices.ContainsFunc(values, func(n *pg.Node) bool { return n.GetFuncCall() == nil })
 		if slices.Contains(hashedTypes, u.Keys[k].Type) && !padded &&
 			!slices.ContainsFunc(values, func(n *pg.Node) bool { return sqltree.Contains(n, a.varies) }) {
-			return nil, a.newHashQuery("(NULL::"+entries.SQL()+")."+identifier(column.Name), values, array)
+			return nil, a.newHashQuery(entries, column, values, array)
 		}
 	}
 	return nil, nil
@@ -228,6 +228,8 @@ type hashQuery struct {
 	literals []int32 // their numbers in the statement
 	params   []int   // the number (0-based) that each parameter has in the statement
 	many     bool
+
+	constants []indexConstant // the same values, if the proxy may be able to hash them itself
 }
 
 const literalPlaceholder = ownPrefix + "l%d_"
@@ -244,9 +246,10 @@ func withLiterals(sql string, literals []int32, a *Args) string {
 	return strings.NewReplacer(replacements...).Replace(sql)
 }
 
-// newHashQuery makes the query for some values. null is SQL for a NULL of the type and collation that the index has.
-func (a *placer) newHashQuery(null string, values []*pg.Node, array bool) *hashQuery {
-	q := &hashQuery{many: array || len(values) > 1}
+// newHashQuery makes the query for some values that are compared with a column of entries.
+func (a *placer) newHashQuery(entries *topology.Table, column *topology.Column, values []*pg.Node, array bool) *hashQuery {
+	q := &hashQuery{many: array || len(values) > 1, constants: a.indexConstants(column, values, array)}
+	null := "(NULL::" + entries.SQL() + ")." + identifier(column.Name) // it has the type and collation of the index
 	list := exprOf("ARRAY[%s, NULL]", null)
 	into := &list.GetAArrayExpr().Elements
 	if array {
@@ -297,6 +300,9 @@ func (q *hashQuery) hashes(a *Args) ([]topology.KeyHash, bool) {
 	if a.Foreign || a.Params == nil && len(q.params) > 0 {
 		return nil, false
 	}
+	if hashes, ok := q.ownHashes(a); ok {
+		return hashes, true
+	}
 	v := Values{SQL: withLiterals(q.sql, q.literals, a)}
 	for _, i := range q.params {
 		value, binary, null, ok := a.Params.Param(i)
@@ -314,4 +320,14 @@ func (q *hashQuery) hashes(a *Args) ([]topology.KeyHash, bool) {
 		a.Entries.Unhashed = append(a.Entries.Unhashed, v)
 	}
 	return hashes, known
+}
+
+// ownHashes is hashes without a shard.
+func (q *hashQuery) ownHashes(a *Args) (hashes []topology.KeyHash, ok bool) {
+	for i := range q.constants {
+		if hashes, ok = q.constants[i].appendHashes(hashes, a); !ok {
+			break
+		}
+	}
+	return hashes, ok
 }

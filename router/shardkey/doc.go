@@ -2,5 +2,5 @@
 // that a comment names. A value is read as the input function of the key's type reads it, so that two values have
 // one hash just when PostgreSQL holds them to be equal. What cannot be proven is Unknown, and refused.
 //
-// It also knows what becomes of a new row without a key (NullRule).
+// It also knows what becomes of a new row without a key (NullRule), and hashes further types for global indexes (IndexType).
 package shardkey
