@@ -30,6 +30,8 @@ type Locator struct {
 	numbers  *sequence.Numbers
 
 	parentsMissing func() bool // rows of the transaction still wait for their parents
+
+	Locked LockedRows
 }
 
 // New returns the Locator of a session.

@@ -26,7 +26,7 @@ const (
 	constraints.deferredStatement constraints.changes constraints.triggers constraints.rights constraints.mustReport constraints.reportsKeys
 	constraints.open dispatch.session copier.drawValues
 	names.binding names.doubted names.portals names.portal names.owed answers.notifications answers.senders
-	rounds.repeat rounds.saved rounds.recalled rounds.ran rounds.statements runner.spans runner.locked runner.schemaRead
+	rounds.repeat rounds.saved rounds.recalled rounds.ran rounds.statements runner.spans runner.schemaRead locate.Locked
 	pipeline.bindMessage pipeline.formats pipeline.skip`
 )
 

@@ -19,12 +19,13 @@ func (s observer) Preparing() error                      { return s.settings.Bef
 func (s observer) RolledBackTo(savepoint int) {
 	s.names.forgetBehind(savepoint)
 	s.constraints.RollBackTo(savepoint)
+	s.locate.Locked.Forget()
 }
 
 func (s observer) Ended() {
 	s.names.forgetPortals()
 	s.constraints.EndTransaction()
-	s.runner.locked = lockedRow{}
+	s.locate.Locked.Forget()
 }
 
 func (s observer) Renumbered(old, now *topology.Snapshot) {

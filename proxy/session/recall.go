@@ -4,21 +4,14 @@ import (
 	"slices"
 
 	"shardproxy/router"
-	"shardproxy/topology"
 )
 
 // The proxy remembers the shards of the parents of new child rows (router.LookUpCache). On a wrong shard the foreign key refuses the new row, and that fails
 // the shard's transaction. So within a transaction this cache is used only where the proxy can take the failure back:
 //
-//	the transaction has just written the parent      there is no failure: the parent is locked            lockedRow
+//	the transaction has just written the parent      there is no failure: the parent is locked            locate.LockedRows
 //	the shard joins the transaction in this round    the round runs again, which costs nothing before     rounds.restart
 //	else                                             the statement runs behind a savepoint                constraints.Settler.RunRecalled
-
-// lockedRow is a row that a try has written, by its entry.
-type lockedRow struct {
-	entry router.Entry
-	shard topology.ShardID
-}
 
 // recall is for a statement that has to look up its shard (attempt.LooksUp). It returns a remembered shard, if the statement can use one.
 func (s *runner) recall(t *router.Template) (to route, ok bool) {
@@ -32,7 +25,7 @@ func (s *runner) recall(t *router.Template) (to route, ok bool) {
 	if err != nil || !s.locate.FitsOneShard(t, shards) {
 		return to, false
 	}
-	switch other := func(e router.Entry) bool { return s.locked != lockedRow{e, shards[0]} }; {
+	switch other := func(e router.Entry) bool { return !s.locate.Locked.Has(e, shards[0]) }; {
 	case len(s.stmt.Entries.Wanted) > 0 && !slices.ContainsFunc(s.stmt.Entries.Wanted, other):
 	case s.branches.MayRestartWith(shards[0]) && len(s.tx.Cursors) == s.rounds.saved.cursors:
 		s.rounds.recalled = true

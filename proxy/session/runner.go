@@ -14,8 +14,7 @@ import (
 type runner struct {
 	*core
 
-	spans  []router.Span // a buffer for the statements of one text
-	locked lockedRow     // the row that the transaction has just written by a unique value: only INSERTs have followed
+	spans []router.Span // a buffer for the statements of one text
 
 	schemaRead bool // the last statement with DDL has read the changed schema: see schemaChanged
 }
@@ -147,8 +146,6 @@ func (s *runner) beginAttempt() {
 
 // announce must be called before a statement takes its branches.
 func (s *runner) announce(t *router.Template) {
-	if t.Kind != router.Insert {
-		s.locked = lockedRow{}
-	}
+	s.locate.Locked.BeginStatement(t)
 	s.branches.BeginStatement(t)
 }

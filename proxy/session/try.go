@@ -121,7 +121,7 @@ func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, e
 			s.noteHeat(s.template, s.filled, 1)
 			if s.tx.Open && s.template.Traits.Write {
 				if row, ok := s.template.Try().Row(&s.stmt.Args); ok {
-					s.runner.locked = lockedRow{row, shard}
+					s.locate.Locked.Note(row.Entries.Name, row.Place, shard)
 				}
 			}
 			return true, err
