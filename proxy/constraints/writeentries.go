@@ -135,6 +135,7 @@ type entryChange struct {
 
 // sortEntries gives the changes by the shard that has the entries.
 func (s *Settler) sortEntries(reported []globalindex.EntryChange) map[topology.ShardID]entryChanges {
+	s.locate.NoteWritten(reported, len(s.changes.conflicts) == 0 && !s.changes.recounts)
 	changes := make(map[topology.ShardID]entryChanges)
 	for _, e := range remaining(reported) {
 		if e.Gone {
