@@ -78,3 +78,15 @@ func TestChildBehindChangedParent(t *testing.T) {
 	}
 	k.wantEntriesRight()
 }
+
+// TestChildrenOfParentsWithOneHash has two ids with the same hash on different shards.
+func TestChildrenOfParentsWithOneHash(t *testing.T) {
+	k := placing(t)
+	c := k.withTaggedPosts()
+	for shard, post := range []int64{1, 1 << 32} {
+		c.does(fmt.Sprintf("INSERT INTO posts VALUES (%d, %d); INSERT INTO tags VALUES (%d, %[1]d)", post, k.keyOn(shard, 0), shard))
+	}
+	c.want("SELECT id FROM tags WHERE post_id IN (1, 4294967296) ORDER BY id", "T D:0 D:1 C:SELECT 2 Z:I")
+	c.want("SELECT count(*) FROM tags WHERE post_id = 4294967296", "T D:1 C:SELECT 1 Z:I")
+	c.want("DELETE FROM tags WHERE post_id IN (1, 4294967296)", "C:DELETE 2 Z:I")
+}

@@ -1,6 +1,9 @@
 package router
 
-import "shardproxy/topology"
+import (
+	"shardproxy/router/shardkey"
+	"shardproxy/topology"
+)
 
 // The rows of some tables are co-located with those of another one (topology.Colocation): a track is where its project is.
 // So a condition on tracks.project_id leads to one shard, by the global index of projects.id.
@@ -101,10 +104,10 @@ func (f *Finder) Owner(snap *topology.Snapshot, a *Args, key topology.KeyHash) (
 // while the shard has copies of rows, or while keys are held: a shard without the triggers of globalindex.FenceChildren would take the new row after the mover
 // has read its last changes.
 func (t *Template) routeByParent(
-	snap *topology.Snapshot, a *Args, home *Finder, hash topology.KeyHash, dst []topology.ShardID, from int,
+	snap *topology.Snapshot, a *Args, s *keySource, hash topology.KeyHash, dst []topology.ShardID, from int,
 ) ([]topology.ShardID, *Error) {
 	if t.Kind == Insert && a.LookUpCache != nil && a.Entries.Met == nil && !snap.AnyHeld() && !t.mayReadParent() {
-		if key, ok := a.LookUpCache.find(Entry{*home, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
+		if key, ok := a.LookUpCache.find(Entry{*s.home, hash.Signed()}); ok && len(snap.Foreign(snap.Owner(key))) == 0 {
 			a.Keys.Note(key)
 			return addShard(dst, from, snap.Owner(key)), nil
 		}
@@ -112,8 +115,11 @@ func (t *Template) routeByParent(
 	if a.Entries != nil {
 		a.Entries.Needed = a.Entries.Needed || t.Kind == Insert
 	}
+	if t.Kind != Insert && s.null == shardkey.NullEqualsNone && a.Entries != nil && a.Entries.Met == nil {
+		return s.home.owners(snap, a, hash.Signed(), dst, from) // a condition needs the shards of all parents with this hash
+	}
 	before := len(dst)
-	found, err := home.owners(snap, a, hash.Signed(), dst, before)
+	found, err := s.home.owners(snap, a, hash.Signed(), dst, before)
 	if err != nil || len(found) == before {
 		return dst, err
 	}

@@ -405,7 +405,7 @@ func (t *Template) routeSet(snap *topology.Snapshot, a *Args, set keySet, dst []
 		switch {
 		case state == shardkey.OK && home != nil:
 			var err *Error
-			if dst, err = t.routeByParent(snap, a, home, hash, dst, from); err == LookUp {
+			if dst, err = t.routeByParent(snap, a, s, hash, dst, from); err == LookUp {
 				unknown = err
 			} else if err != nil {
 				return dst, err
