@@ -107,7 +107,7 @@ func run(ctx context.Context, out io.Writer, args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	sides := []*side{newSide(plain, "one PostgreSQL", 1)}
+	sides := []*side{newSide(plain, "one PostgreSQL")}
 	defer func() {
 		for _, s := range sides {
 			err = errors.Join(err, s.stop(ctx))
@@ -123,7 +123,7 @@ func run(ctx context.Context, out io.Writer, args []string) (err error) {
 			if err != nil {
 				return err
 			}
-			sides = append(sides, newSide(cluster, name+p.Suffix, shards))
+			sides = append(sides, newSide(cluster, name+p.Suffix))
 		}
 	}
 	if err := measure(ctx, o, sides); err != nil {

@@ -19,7 +19,6 @@ const warmUpsPerShard = 4
 type side struct {
 	*testbed.System
 	name         string
-	shards       int
 	clients      []client
 	cost, synced map[string]cost // by the name of the transaction; without and with fsync
 	trips        map[string][]int
@@ -28,8 +27,8 @@ type side struct {
 // cost has the CPU time for one transaction in each round, in µs. The total includes the proxy.
 type cost struct{ total, proxy []float64 }
 
-func newSide(system *testbed.System, name string, shards int) *side {
-	return &side{System: system, name: name, shards: shards, cost: map[string]cost{}, synced: map[string]cost{}, trips: map[string][]int{}}
+func newSide(system *testbed.System, name string) *side {
+	return &side{System: system, name: name, cost: map[string]cost{}, synced: map[string]cost{}, trips: map[string][]int{}}
 }
 
 // measure fills in the figures of all sides. The sides take turns in each step, so that other load on the machine hits all alike.
@@ -50,9 +49,10 @@ func measure(ctx context.Context, o options, sides []*side) (err error) {
 			for range o.rounds {
 				step(func(s *side) error { return s.addRound(ctx, o, t, into(s)) })
 			}
-			if err == nil {
-				fmt.Fprintln(os.Stderr, "price: measured", t.name)
-			}
+			step(func(s *side) error {
+				fmt.Fprintf(os.Stderr, "%s on %s: %.0f µs\n", t.name, s.name, into(s)[t.name].total)
+				return nil
+			})
 		}
 	}
 	setFsync := func(value string) {
@@ -126,7 +126,7 @@ func (s *side) countTrips(ctx context.Context, o options) error {
 	}
 	c := s.clients[len(s.clients)-1]
 	for _, t := range o.transactions {
-		if err := c.run(ctx, t, warmUpsPerShard*s.shards); err != nil {
+		if err := c.run(ctx, t, warmUpsPerShard*s.Shards()); err != nil {
 			return err
 		}
 		for range o.trips {

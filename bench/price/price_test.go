@@ -30,7 +30,7 @@ func TestPrice(t *testing.T) {
 }
 
 func TestTable(t *testing.T) {
-	plain, cluster := newSide(nil, "", 1), newSide(nil, "4 shards", 4)
+	plain, cluster := newSide(nil, ""), newSide(nil, "4 shards")
 	plain.cost["list"], plain.trips["list"] = cost{total: []float64{100, 400, 200}}, []int{1}
 	cluster.cost["list"], cluster.trips["list"] = cost{[]float64{900, 1200, 400}, []float64{50, 200, 100}}, []int{2, 9, 2}
 	want := "| transaction | one PostgreSQL: µs; trips | 4 shards: price (the proxy's part); trips |\n|---|---|---|\n" +

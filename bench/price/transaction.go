@@ -17,10 +17,10 @@ func setUp(users int) []string {
 	return []string{
 		"CREATE TABLE users (id bigserial PRIMARY KEY, email text NOT NULL UNIQUE, name text NOT NULL, posts int NOT NULL DEFAULT 0)",
 		"CREATE TABLE posts (id bigserial PRIMARY KEY, user_id bigint NOT NULL REFERENCES users, title text NOT NULL, views int NOT NULL DEFAULT 0)",
-		"CREATE TABLE tags (id bigserial PRIMARY KEY, post_id bigint NOT NULL REFERENCES posts, name text NOT NULL)",
+		"CREATE TABLE tags (post_id bigint REFERENCES posts, name text, PRIMARY KEY (post_id, name))",
 		"CREATE TABLE comments (id bigserial PRIMARY KEY, user_id bigint NOT NULL REFERENCES users, post_id bigint NOT NULL REFERENCES posts, body text)",
 		"CREATE TABLE docs (id uuid PRIMARY KEY, user_id bigint NOT NULL REFERENCES users, body text NOT NULL)",
-		"CREATE INDEX ON posts (user_id); CREATE INDEX ON tags (post_id); CREATE INDEX ON comments (post_id)",
+		"CREATE INDEX ON posts (user_id); CREATE INDEX ON comments (post_id)",
 		fmt.Sprintf("INSERT INTO users (email, name) SELECT i || '@example.com', 'User ' || i FROM generate_series(1, %d) i", users),
 		fmt.Sprintf("INSERT INTO posts (user_id, title) SELECT (i - 1) %% %d + 1, 'Post ' || i FROM generate_series(1, %d) i", users, users*postsPerUser),
 		fmt.Sprintf("INSERT INTO tags (post_id, name) SELECT i, 'first' FROM generate_series(1, %d) i", users),

@@ -68,6 +68,9 @@ func (s *System) Stop() error {
 	return s.database.Stop()
 }
 
+// Shards returns the number of shards.
+func (s *System) Shards() int { return len(s.nodes) }
+
 // CPU returns the CPU time that the system uses while work runs, its background work included.
 func (s *System) CPU(work func() error) (usage.Spent, error) {
 	before, err := s.spent()
