@@ -9,7 +9,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"shardproxy/bench/usage"
 	"shardproxy/e2e/harness"
 )
 
@@ -22,17 +24,21 @@ func TestGain(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	for _, args := range []string{"-apps music,miniflux,social -users 4 -requests 25 -top 3", "-flat"} {
+	for _, args := range []string{"-apps music,miniflux,social -users 4 -requests 25 -rounds 1 -top 3", "-flat"} {
 		if err := run(t.Context(), &out, append(strings.Fields(args), "-shards", "2", "-docs", dir)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	text := harness.ReadFile(t, page)
-	for _, want := range []string{
-		`music \| 2 \| 8 \| 200 \| \d{3} \|`, `Miniflux \| 2 \| 8 \| 200 \| \d{3,4} \|`, `social \| 2 \| 8 \| 200 \| 40\d \|`, "read by `user_id` \\| 1; 1 \\|",
+	const figures = ` \| 2 \| 8 \| 200 \| [1-9]\d* \| \*\*[\d.]+\*\* \| [\d.]+ × \| [\d.]+ × \| [1-9][\d.]+; [1-9][\d.]+ \| [\d.]+ \|`
+	const count = ` on 2 shards. Statements of one PostgreSQL: `
+	for text, wants := range map[string][]string{
+		harness.ReadFile(t, page): {"music" + figures, "Miniflux" + figures, "social" + figures, "read by `user_id` \\| 1; 1 \\|"},
+		out.String():              {"music" + count + `\d{3};`, "Miniflux" + count + `\d{3,4};`, "social" + count + `40\d;`},
 	} {
-		if !regexp.MustCompile(want).MatchString(text) {
-			t.Errorf("the page does not match %q:\n%s", want, text)
+		for _, want := range wants {
+			if !regexp.MustCompile(want).MatchString(text) {
+				t.Errorf("the text does not match %q:\n%s", want, text)
+			}
 		}
 	}
 	if want := "| 200 | 200 | SELECT id, email, name FROM users WHERE id = $1 |"; !strings.Contains(out.String(), want) {
@@ -40,6 +46,20 @@ func TestGain(t *testing.T) {
 	}
 	if points := strings.Count(harness.ReadFile(t, filepath.Join(dir, "gain.svg")), "<circle"); points != 3+2 {
 		t.Errorf("the plot has %d points, want one for each application and two for the ideal", points)
+	}
+}
+
+func TestGainTable(t *testing.T) {
+	const ms = time.Millisecond
+	r := result{
+		application: "shop", shards: 2, users: 4,
+		plain:   cost{usage.Spent{Shards: []time.Duration{100 * ms}}, 50, 3},
+		cluster: cost{usage.Spent{Proxy: 30 * ms, Catalog: 10 * ms, Shards: []time.Duration{20 * ms, 40 * ms}}, 50, 4.5},
+		before:  round{plain: load{statements: 9}, cluster: []load{{statements: 6}, {statements: 5}}},
+	}
+	want := "| shop | 2 | 4 | 50 | 2000 | **2.5** | 0.7 × | 0.3 × | 4.5; 3.0 | 1.5 |\n"
+	if got := gainTable([]result{r}); !strings.HasSuffix(got, want) {
+		t.Errorf("gainTable =\n%swant the row\n%s", got, want)
 	}
 }
 
@@ -64,7 +84,7 @@ func TestFailedRequestEndsTheRun(t *testing.T) {
 }
 
 func TestBadFlags(t *testing.T) {
-	for _, args := range []string{"-shards 4,x", "-shards 1", "-apps nothing", "-users 0", "-requests 0", "-top -1"} {
+	for _, args := range []string{"-shards 4,x", "-shards 1", "-apps nothing", "-users 0", "-requests 0", "-rounds 0", "-top -1"} {
 		if err := run(t.Context(), io.Discard, strings.Fields(args)); err == nil {
 			t.Errorf("%s was accepted", args)
 		}

@@ -2,10 +2,10 @@
 //
 //	go run ./bench/gain -docs docs/reference
 //
-// The gain is the number of statements that one PostgreSQL executes for an application's everyday requests, divided by the number on the busiest shard.
+// The gain is the CPU time that one PostgreSQL needs for an application's everyday requests, divided by that of the busiest shard.
 //
-//	users ─► the same seeded requests ─► application ─► one PostgreSQL  ─► log ─┬─► gain
-//	                                  └► application ─► proxy ─► shards ─► logs ┘
+//	users ─► the same seeded requests ─► application ─► one PostgreSQL  ─┬─► CPU time, round trips, statements
+//	                                  └► application ─► proxy ─► shards ─┘
 package main
 
 import (
@@ -22,6 +22,7 @@ import (
 	"strings"
 	"time"
 
+	"shardproxy/bench/testbed"
 	"shardproxy/e2e/flat"
 	"shardproxy/e2e/harness"
 	"shardproxy/internal/plot"
@@ -35,11 +36,13 @@ const (
 )
 
 type options struct {
+	programs     testbed.Programs
 	docs         string
 	applications []application
 	shards       []int
 	users        int // for each shard
-	requests     int // of each user
+	requests     int // of each user in a round
+	rounds       int
 	top          int
 	flat, advise bool
 	scale        bool
@@ -56,11 +59,13 @@ func main() {
 
 func parseOptions(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("gain", flag.ContinueOnError)
+	o.programs.AddFlags(flags)
 	flags.StringVar(&o.docs, "docs", "", "folder of figures.md and gain.svg, which are written; the table is always printed")
 	names := flags.String("apps", "music,miniflux,social,gitea,oscar,django-todo,postgraphile", "applications to run")
 	sizes := flags.String("shards", "4,16,64", "sizes of the cluster")
 	flags.IntVar(&o.users, "users", 8, "users for each shard")
-	flags.IntVar(&o.requests, "requests", 8, "requests of each user")
+	flags.IntVar(&o.requests, "requests", 8, "requests of each user in a round")
+	flags.IntVar(&o.rounds, "rounds", 3, "rounds whose CPU time is measured, after as many that warm up")
 	flags.IntVar(&o.top, "top", 0, "print so many statements that the busiest shard executes most often; with -flat, so many statements of each case")
 	flags.BoolVar(&o.flat, "flat", false, "in place of applications, count the shards and statements of single everyday statements")
 	flags.BoolVar(&o.scale, "scale", false,
@@ -69,8 +74,8 @@ func parseOptions(args []string) (o options, err error) {
 	if err := flags.Parse(args); err != nil {
 		return o, err
 	}
-	if o.users < 1 || o.requests < 1 || o.top < 0 {
-		return o, fmt.Errorf("-users %d, -requests %d, -top %d: positive numbers are needed", o.users, o.requests, o.top)
+	if o.users < 1 || o.requests < 1 || o.rounds < 1 || o.top < 0 {
+		return o, fmt.Errorf("-users %d, -requests %d, -rounds %d, -top %d: positive numbers are needed", o.users, o.requests, o.rounds, o.top)
 	}
 	for field := range strings.SplitSeq(*sizes, ",") {
 		n, err := strconv.Atoi(field)
@@ -112,17 +117,21 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	binary, err := harness.Build(ctx, dir)
+	programs, err := o.programs.Build(ctx, dir)
 	if err != nil {
 		return err
 	}
+	if len(programs) > 1 && (o.scale || o.flat || o.advise) {
+		return errors.New("-old does not go with -scale, -flat or -advise")
+	}
+	binary := programs[0].Path
 	if o.scale {
 		return runScale(ctx, out, o, dir, binary)
 	}
 	if o.flat {
 		return runFlat(ctx, out, o, binary)
 	}
-	all, err := measureAll(ctx, out, o, dir, binary)
+	all, err := measureAll(ctx, out, o, dir, programs)
 	if err != nil {
 		return err
 	}
@@ -139,8 +148,8 @@ func run(ctx context.Context, out io.Writer, args []string) error {
 	return publish(out, o.docs, gainBegin, figures)
 }
 
-// measureAll measures each application that can be installed, on each size of cluster.
-func measureAll(ctx context.Context, out io.Writer, o options, dir, binary string) (all []result, err error) {
+// measureAll measures each application that can be installed, with each program, on each size of cluster.
+func measureAll(ctx context.Context, out io.Writer, o options, dir string, programs []testbed.Program) (all []result, err error) {
 	var advises *adviser
 	if o.advise {
 		if advises, err = buildAdviser(ctx, dir, out, o.top > 0); err != nil {
@@ -155,22 +164,16 @@ func measureAll(ctx context.Context, out io.Writer, o options, dir, binary strin
 		} else if err != nil {
 			return nil, err
 		}
-		for _, shards := range o.shards {
-			begin := time.Now()
-			r := result{application: a.name, shards: shards, users: o.users * shards, requests: o.users * shards * o.requests}
-			if err := r.measure(ctx, binary, start, advises); err != nil {
-				return nil, fmt.Errorf("%s for %d shards: %w", a.name, shards, err)
+		for _, p := range programs {
+			for _, shards := range o.shards {
+				begin := time.Now()
+				r := result{application: a.name + p.Suffix, shards: shards, users: o.users * shards, requests: o.users * shards * o.requests}
+				if err := r.measure(ctx, o, p.Path, start, advises); err != nil {
+					return nil, fmt.Errorf("%s for %d shards: %w", r.application, shards, err)
+				}
+				r.printProgress(out, o.top, time.Since(begin))
+				all = append(all, r)
 			}
-			tell := func(when string, one *round) {
-				title := fmt.Sprintf("%s on %d shards%s", a.name, shards, when)
-				fmt.Fprintf(os.Stderr, "%s: gain %.1f (%d statements on one PostgreSQL, %d on all shards, %d on the busiest), measured in %v\n",
-					title, one.gain(), one.plain.statements, one.total(), one.busiest().statements, time.Since(begin).Round(time.Second))
-				printTop(out, title, one, r.requests, o.top)
-			}
-			if tell("", &r.before); r.after != nil {
-				tell(" after the advice", r.after)
-			}
-			all = append(all, r)
 		}
 	}
 	return all, nil

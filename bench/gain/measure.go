@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 
+	"shardproxy/bench/testbed"
 	"shardproxy/e2e/harness"
 )
 
@@ -14,6 +15,7 @@ import (
 type result struct {
 	application             string
 	shards, users, requests int
+	plain, cluster          cost // not measured with an adviser
 	before                  round
 	after                   *round // after the advice; nil if it was not asked for
 	steps                   int    // of the advice
@@ -32,17 +34,11 @@ type load struct {
 	byText     map[string]int
 }
 
-// database is one PostgreSQL or a cluster.
-type database interface {
-	DSN() string
-	LogStatements(ctx context.Context) (*harness.StatementLog, error)
-	Stop() error
-}
-
 func (r *round) busiest() load {
 	return slices.MaxFunc(r.cluster, func(a, b load) int { return a.statements - b.statements })
 }
 
+// gain returns the gain by statements.
 func (r *round) gain() float64 { return float64(r.plain.statements) / float64(r.busiest().statements) }
 
 // total returns the statements of all shards.
@@ -55,17 +51,17 @@ func (r *round) total() (statements int) {
 
 // measure runs the application on a new PostgreSQL and on a new cluster, which has no rule for its tables. With an adviser, the users then make as many
 // requests again, and the cluster follows the advice in between.
-func (r *result) measure(ctx context.Context, binary string, start startFunc, adviser *adviser) error {
+func (r *result) measure(ctx context.Context, o options, binary string, start startFunc, adviser *adviser) error {
 	rounds := []*round{&r.before}
 	if adviser != nil {
 		r.after = new(round)
 		rounds = append(rounds, r.after)
 	}
-	plain, err := harness.StartPlain(ctx)
+	plain, err := testbed.StartPlain(ctx)
 	if err != nil {
 		return err
 	}
-	err = r.run(ctx, plain, 1, start, func(count countFunc) error {
+	err = r.run(ctx, o, plain, &r.plain, start, func(count countFunc) error {
 		for _, round := range rounds {
 			loads, err := count()
 			if err != nil {
@@ -78,13 +74,13 @@ func (r *result) measure(ctx context.Context, binary string, start startFunc, ad
 	if err := errors.Join(err, plain.Stop()); err != nil {
 		return fmt.Errorf("on one PostgreSQL: %w", err)
 	}
-	cluster, err := harness.StartCluster(ctx, harness.Options{Binary: binary, Shards: r.shards})
+	cluster, err := testbed.StartCluster(ctx, binary, r.shards)
 	if err != nil {
 		return err
 	}
-	err = r.run(ctx, cluster, r.shards, start, func(count countFunc) (err error) {
+	err = r.run(ctx, o, cluster, &r.cluster, start, func(count countFunc) (err error) {
 		if adviser != nil {
-			return adviser.countAround(ctx, cluster.DSN(), r, count)
+			return adviser.countAround(ctx, cluster.DSN, r, count)
 		}
 		r.before.cluster, err = count()
 		return err
@@ -98,9 +94,15 @@ func (r *result) measure(ctx context.Context, binary string, start startFunc, ad
 // countFunc returns what each shard executes while the users make their everyday requests.
 type countFunc func() ([]load, error)
 
-// run sets the application up, and calls use while it runs.
-func (r *result) run(ctx context.Context, db database, shards int, start startFunc, use func(countFunc) error) (err error) {
-	w, err := start(ctx, db.DSN(), r.users)
+// run sets the application up, and calls use while it runs. Without -advise, it then measures c.
+func (r *result) run(ctx context.Context, o options, db *testbed.System, c *cost, start startFunc, use func(countFunc) error) (err error) {
+	var relay *testbed.Relay
+	if !o.advise {
+		if relay, err = db.InsertRelay(ctx); err != nil { // a running application cannot change its DSN
+			return err
+		}
+	}
+	w, err := start(ctx, db.DSN, r.users)
 	if err != nil {
 		return err
 	}
@@ -111,15 +113,18 @@ func (r *result) run(ctx context.Context, db database, shards int, start startFu
 			return fmt.Errorf("set up: %w", err)
 		}
 	}
-	return use(func() ([]load, error) {
+	if err := db.Vacuum(ctx); err != nil {
+		return err
+	}
+	err = use(func() ([]load, error) {
 		log, err := db.LogStatements(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if err := everyday(w.mix(), r.requests/r.users).run(ctx, users); err != nil {
+		if err := everyday(w.mix(), o.requests).run(ctx, users); err != nil {
 			return nil, err
 		}
-		loads := make([]load, shards)
+		loads := make([]load, db.Shards())
 		for i := range loads {
 			loads[i].byText = map[string]int{}
 		}
@@ -131,6 +136,10 @@ func (r *result) run(ctx context.Context, db database, shards int, start startFu
 			}
 		})
 	})
+	if err != nil || o.advise {
+		return err
+	}
+	return c.measure(ctx, o, db, relay, w.mix(), users)
 }
 
 // errSkipped says that an application cannot be installed here. The others are measured all the same.

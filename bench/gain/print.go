@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"shardproxy/e2e/flat"
 	"shardproxy/internal/plot"
@@ -15,11 +17,12 @@ import (
 
 func gainTable(all []result) string {
 	var b strings.Builder
-	b.WriteString("| application | shards | users | requests | statements: one PostgreSQL | all shards | the busiest shard | gain |\n" +
-		"|---|---|---|---|---|---|---|---|\n")
+	b.WriteString("| application | shards | users | requests | one PostgreSQL, µs a request | gain | all servers | the proxy | trips; one PostgreSQL |" +
+		" gain by statements |\n|---|---|---|---|---|---|---|---|---|---|\n")
 	for _, r := range all {
-		fmt.Fprintf(&b, "| %s | %d | %d | %d | %d | %d | %d | **%.1f** |\n",
-			r.application, r.shards, r.users, r.requests, r.before.plain.statements, r.before.total(), r.before.busiest().statements, r.before.gain())
+		fmt.Fprintf(&b, "| %s | %d | %d | %d | %d | **%.1f** | %.1f × | %.1f × | %.1f; %.1f | %.1f |\n",
+			r.application, r.shards, r.users, r.plain.requests, r.plain.Total().Microseconds()/int64(r.plain.requests), r.gain(),
+			r.multiple(r.cluster.Total()-r.cluster.Proxy), r.multiple(r.cluster.Proxy), r.cluster.trips, r.plain.trips, r.before.gain())
 	}
 	return b.String()
 }
@@ -37,7 +40,7 @@ func adviceTable(all []result) string {
 
 // draw shows the gain over the number of shards. sizes are in ascending order.
 func draw(all []result, sizes []int) plot.Plot {
-	p := plot.Plot{Title: "Gain: statements on one PostgreSQL, divided by those on the busiest shard", X: "shards", LegendPixels: 130}
+	p := plot.Plot{Title: "Gain: CPU time of one PostgreSQL, divided by that of the busiest shard", X: "shards", LegendPixels: 130}
 	for _, n := range append([]int{1}, sizes...) {
 		p.XTicks = append(p.XTicks, plot.Tick{At: float64(n), Name: strconv.Itoa(n)})
 	}
@@ -48,7 +51,7 @@ func draw(all []result, sizes []int) plot.Plot {
 	for results := range slices.Chunk(all, len(sizes)) {
 		line := plot.Line{Name: results[0].application}
 		for _, r := range results {
-			line.Points = append(line.Points, plot.Point{X: float64(r.shards), Y: r.before.gain()})
+			line.Points = append(line.Points, plot.Point{X: float64(r.shards), Y: r.gain()})
 		}
 		p.Lines = append(p.Lines, line)
 	}
@@ -56,12 +59,31 @@ func draw(all []result, sizes []int) plot.Plot {
 	return p
 }
 
+// printProgress prints a result's summary to standard error, and its most frequent statements to out.
+func (r *result) printProgress(out io.Writer, top int, took time.Duration) {
+	title := fmt.Sprintf("%s on %d shards", r.application, r.shards)
+	tell := func(title string, one *round) {
+		fmt.Fprintf(os.Stderr, "%s: gain by statements %.1f (%d on one PostgreSQL, %d on all shards, %d on the busiest), measured in %v\n",
+			title, one.gain(), one.plain.statements, one.total(), one.busiest().statements, took.Round(time.Second))
+		printTop(out, title, one, r.requests, top)
+	}
+	if tell(title, &r.before); r.after != nil {
+		tell(title+" after the advice", r.after)
+		return
+	}
+	fmt.Fprintf(os.Stderr, "%s: gain %.1f. CPU ms of each shard:", title, r.gain())
+	for _, d := range r.cluster.Shards {
+		fmt.Fprint(os.Stderr, " ", d.Milliseconds())
+	}
+	fmt.Fprintln(os.Stderr)
+}
+
 // printTop prints the statements that the busiest shard has executed most often.
 func printTop(out io.Writer, title string, r *round, requests, top int) {
 	if top == 0 {
 		return
 	}
-	fmt.Fprintf(out, "%s. Statements of each shard:", title)
+	fmt.Fprintf(out, "%s. Statements of one PostgreSQL: %d; of each shard:", title, r.plain.statements)
 	for _, l := range r.cluster {
 		fmt.Fprint(out, " ", l.statements)
 	}
