@@ -49,7 +49,7 @@ FUZZTIME ?= 20s
 SOAK     ?= 5m
 BENCH    ?=
 
-.PHONY: build install package package-test setup quick quick-e2e quick-packages test full end-to-end race race-proxy unit slowest versions soak fuzz bench bench-gain bench-scale bench-analytics bench-oltp bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
+.PHONY: build install package package-test setup quick quick-e2e quick-packages test full end-to-end race race-proxy unit slowest versions soak fuzz bench bench-gain bench-price bench-scale bench-analytics bench-oltp bench-across bench-replicas bench-moves bench-changes bench-go lint fmt demo clean
 
 build:
 	$(GO) build -ldflags "-X shardproxy/internal/version.commit=$$(scripts/commit.sh)" -o bin/ ./cmd/...
@@ -137,6 +137,10 @@ bench: setup build
 # Whole applications on one PostgreSQL and on 4, 16 and 64 shards: writes gain.svg and the table in docs/reference/figures.md; BENCH holds further flags.
 bench-gain: setup
 	$(GO) run ./bench/gain -docs docs/reference $(BENCH)
+
+# Twelve everyday transactions on one PostgreSQL and on 16 shards: writes the table in docs/reference/figures.md; BENCH holds further flags.
+bench-price: setup
+	$(GO) run ./bench/price -fsync -docs docs/reference $(BENCH)
 
 # Migrations and a DBA's commands on 16, 128 and 1,024 shards: writes the table and the plot of docs/scale.md. It needs 15 GB of disk.
 bench-scale: setup
