@@ -197,6 +197,9 @@ func TestResetAllNeedsNoPrivilege(t *testing.T) {
 	c.wantOnAll("RESET ALL", state, "plain/none")
 	c.does("COMMIT")
 	c.wantOnAll("COMMIT", state, "none/none")
+	for _, sql := range []string{"BEGIN", "SET LOCAL ROLE pg_monitor", "SET LOCAL work_mem = '8MB'", "SET SESSION AUTHORIZATION plain", "RESET ALL"} {
+		c.does(sql)
+	}
 }
 
 func TestLocalDefaultOfReadMode(t *testing.T) {

@@ -240,12 +240,14 @@ func (s *Keeper) resetAll(ctx context.Context) error {
 	return nil
 }
 
-// resetAsSetter is resetLocal with the role that has set the parameter. RESET ALL needs no privilege, but the reset of one parameter does.
+// resetAsSetter is resetLocal as the session's user, if that user has set the parameter. RESET ALL needs no privilege, but the reset of one parameter does.
 func (s *Keeper) resetAsSetter(ctx context.Context, name string) error {
 	if isRole(name) || name == "seed" {
 		return nil
 	}
-	setter := s.tx.RoleOfLocal(name)
+	if !s.tx.SetWithoutRole(name) { // the session may be unable to return to that role
+		return s.resetLocal(ctx, name)
+	}
 	b, err := s.branches.Use(ctx, s.branches.Home.AnyShard())
 	if err != nil {
 		return err
@@ -253,10 +255,10 @@ func (s *Keeper) resetAsSetter(ctx context.Context, name string) error {
 	current, err := s.show(b, "role")
 	if err != nil {
 		return err
-	} else if current == setter {
+	} else if current == "none" {
 		return s.resetLocal(ctx, name)
 	}
-	if err := s.setLocalRole(ctx, setter); err != nil {
+	if err := s.setLocalRole(ctx, "none"); err != nil {
 		return err
 	}
 	if err := s.resetLocal(ctx, name); err != nil {

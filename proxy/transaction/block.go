@@ -84,8 +84,8 @@ func (b *Block) LocalValue(name string) (string, bool) {
 	return "", false
 }
 
-// RoleOfLocal returns the role that has last given a parameter a local value.
-func (b *Block) RoleOfLocal(name string) (role string) {
+// SetWithoutRole reports whether no SET ROLE was in force when a parameter last got a local value.
+func (b *Block) SetWithoutRole(name string) (without bool) {
 	var local string
 	for _, e := range b.log {
 		switch e.Sets.Name {
@@ -93,10 +93,10 @@ func (b *Block) RoleOfLocal(name string) (role string) {
 			local = cmp.Or(e.Sets.Value, "none")
 		case name:
 			ofSession, _ := e.Settings.Get("role")
-			role = cmp.Or(local, ofSession, "none")
+			without = cmp.Or(local, ofSession, "none") == "none"
 		}
 	}
-	return role
+	return without
 }
 
 // LocalNames returns the parameters that SET LOCAL has set, apart from the modes of the transaction.
