@@ -15,6 +15,7 @@ type witness struct {
 	shard   string         // "": there is none
 	version string         // of its copy: see Drawn
 	epoch   topology.Epoch // with another map, the first shard may have been restored or replaced
+	primary string         // address of the first shard; a promoted replica may lack the draw of the block
 	sought  time.Time
 }
 
@@ -31,11 +32,13 @@ func (n *Numbers) Witnessed(sequence string) bool {
 	return w.shard != ""
 }
 
-// witnessOf returns the witness of a block, if it has one for the map in force, and the block's version.
+// witnessOf returns the witness of a block, if it has one for the current map and primary, and the block's version.
 func (n *Numbers) witnessOf(sequence string) (witness, string) {
+	snap := n.inForce.Load()
+	primary := n.service.Address(&snap.Shards[topology.FirstShard])
 	n.Blocks.mu.Lock()
 	defer n.Blocks.mu.Unlock()
-	if b := n.Blocks.blocks[sequence]; b != nil && b.witness.epoch == n.inForce.Load().Epoch {
+	if b := n.Blocks.blocks[sequence]; b != nil && b.witness.epoch == snap.Epoch && b.witness.primary == primary {
 		return b.witness, b.version
 	}
 	return witness{}, ""
@@ -44,12 +47,11 @@ func (n *Numbers) witnessOf(sequence string) (witness, string) {
 // seekWitness chooses a shard, if possible on another server than the first shard, and reads its version of a sequence.
 func (n *Numbers) seekWitness(ctx context.Context, of sequenceAs) witness {
 	snap := n.inForce.Load()
-	w := witness{epoch: snap.Epoch, sought: time.Now()}
-	first := n.service.Address(&snap.Shards[topology.FirstShard])
+	w := witness{epoch: snap.Epoch, primary: n.service.Address(&snap.Shards[topology.FirstShard]), sought: time.Now()}
 	for _, apart := range []bool{true, false} {
 		for i := 1; i < len(snap.Shards); i++ {
 			shard := &snap.Shards[i]
-			if shard.State == topology.ShardJoining || apart && n.service.Address(shard) == first || !n.watch.Shard(shard).View().Primary.Up() {
+			if shard.State == topology.ShardJoining || apart && n.service.Address(shard) == w.primary || !n.watch.Shard(shard).View().Primary.Up() {
 				continue
 			}
 			if d := n.readCopy(ctx, shard, of); d != nil {
