@@ -26,7 +26,7 @@ func TestRememberedParent(t *testing.T) {
 		defer c.does("ROLLBACK")
 		c.does(like)
 		return k.count(2, "SELECT 1 FROM pg_locks WHERE relation = 'shardproxy_index.posts_pkey'::regclass"+
-			" AND database = (SELECT oid FROM pg_database WHERE datname = current_database())") > 0
+			" AND pid IN (SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction')") > 0
 	}
 	k.srv.LookUpCache.Forget("posts_pkey", place)
 	if first, second := asksEntry(), asksEntry(); !first || second {

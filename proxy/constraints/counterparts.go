@@ -27,17 +27,25 @@ func (s *Settler) locateParents(ctx context.Context, keys string, wanted []wante
 	return located, err
 }
 
-// rememberedParent returns the shard on which the proxy has last seen the parent of a statement's only key.
-func (s *Settler) rememberedParent(keys string, wanted []wantedKey) (topology.ShardID, bool) {
+// lockRemembered is lockOn for the shard on which the proxy has last seen the parent of a statement's only key.
+func (s *Settler) lockRemembered(ctx context.Context, keys string, wanted []wantedKey, found map[string]bool) error {
 	if len(wanted) != 1 || wanted[0].moved {
-		return 0, false
+		return nil
 	}
 	l, hashes := s.hashParents(keys, wanted)
 	if l == nil || len(l.Entries) != 1 {
-		return 0, false
+		return nil
 	}
-	key, ok := s.cluster.LookUpCache.Find(router.Entry{Finder: router.Finder{Entries: l.Entries[0]}, Place: hashes[0].Signed()})
-	return s.client.Routes.Snap.Owner(key), ok
+	entry := router.Entry{Finder: router.Finder{Entries: l.Entries[0]}, Place: hashes[0].Signed()}
+	key, ok := s.cluster.LookUpCache.Find(entry)
+	if !ok {
+		return nil
+	}
+	err := s.lockOn(ctx, s.client.Routes.Snap.Owner(key), keys, wanted, found)
+	if len(found) == 0 { // also after an error: a wrong shard that is away must not fail the next attempt too
+		s.cluster.LookUpCache.Forget(entry.Entries.Name, entry.Place)
+	}
+	return err
 }
 
 // hashParents returns the way to the parents of some keys, and the hash of each key. Both are nil if the proxy cannot hash the keys.
@@ -109,12 +117,8 @@ func (s *Settler) childShards(ctx context.Context, keys string, list []globalind
 // A parent without an entry can only be new in this transaction. All shards are asked if the parent is not where its entry says, or if entries cannot tell.
 func (s *Settler) lockParents(ctx context.Context, keys string, wanted []wantedKey) (found map[string]bool, err error) {
 	found = make(map[string]bool)
-	if shard, ok := s.rememberedParent(keys, wanted); ok {
-		if err = s.lockOn(ctx, shard, keys, wanted, found); err != nil || len(found) > 0 {
-			return found, err
-		}
-	}
-	for again := true; again && err == nil; {
+	err = s.lockRemembered(ctx, keys, wanted, found)
+	for again := len(found) == 0; again && err == nil; {
 		again, err = s.lockLocated(ctx, keys, wanted, found)
 	}
 	return found, err

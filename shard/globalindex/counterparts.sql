@@ -80,7 +80,7 @@ END $b$, here, c.confrelid::regclass, head, tail));
 
 	-- The same for a list of keys, and one of tags with hashes such as '7,-81'. It gives the keys that it has found. Committed children ('7,-81,old') need no
 	-- lock if they have their counterpart: a DELETE of the parent finds them.
-	PERFORM shardproxy_index.define(here || '(text[], text[]) RETURNS SETOF text SET plan_cache_mode = force_generic_plan' || definer, format($b$
+	PERFORM shardproxy_index.define(here || '(text[], text[]) RETURNS SETOF text SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off' || definer, format($b$
 BEGIN
 	RETURN QUERY SELECT u.key FROM unnest($1, $2) u(key, children), CAST(split_part(u.children, ',', 1) AS int) t(tag), CAST(split_part(u.children, ',', 2) AS bigint) c(child)
 		WHERE CASE WHEN u.children LIKE '%%,old' AND EXISTS (SELECT FROM CAST(u.key AS %2$s) k, %1$s p WHERE %3$s AND p.shardproxy_tag = t.tag AND p.shardproxy_child = c.child)
