@@ -29,7 +29,8 @@ type reader struct {
 func installMiniflux(ctx context.Context, _ string) (startFunc, error) {
 	dir, err := apps.InstallMiniflux(ctx)
 	return func(ctx context.Context, dsn string, users int) (workload, error) {
-		server, err := apps.StartMiniflux(ctx, dir, dsn)
+		// By default Miniflux keeps one idle connection. One PostgreSQL would pay for its logins, and pooling would count as gain.
+		server, err := apps.StartMiniflux(ctx, dir, dsn, "DATABASE_MIN_CONNS=20")
 		if err != nil {
 			return nil, err
 		}

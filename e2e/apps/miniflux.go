@@ -28,13 +28,13 @@ func InstallMiniflux(ctx context.Context) (string, error) {
 	})
 }
 
-// StartMiniflux starts the server in dir, which creates its tables and the user "admin" with the password "test123".
-func StartMiniflux(ctx context.Context, dir, dsn string) (*harness.Application, error) {
+// StartMiniflux starts the server in dir, which creates its tables and the user "admin" with the password "test123". env has further settings.
+func StartMiniflux(ctx context.Context, dir, dsn string, env ...string) (*harness.Application, error) {
 	return harness.StartApplication(ctx, func(host, port string) []string {
-		return []string{
+		return append([]string{
 			"DATABASE_URL=" + dsn, "LISTEN_ADDR=" + host + ":" + port, "BASE_URL=http://" + host + ":" + port, "RUN_MIGRATIONS=1", "LOG_LEVEL=warning",
 			"CREATE_ADMIN=1", "ADMIN_USERNAME=admin", "ADMIN_PASSWORD=test123", "DISABLE_SCHEDULER_SERVICE=1", "FETCHER_ALLOW_PRIVATE_NETWORKS=1",
-		}
+		}, env...)
 	}, filepath.Join(dir, "miniflux"))
 }
 
