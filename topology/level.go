@@ -10,7 +10,7 @@ import (
 type Level int
 
 // KnownLevel is the feature level of this program. The program serves no cluster of another level.
-const KnownLevel Level = 6
+const KnownLevel Level = 7
 
 // Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
 type Levels struct {
@@ -83,3 +83,6 @@ type LevelError struct{ Needed Level }
 func (e *LevelError) Error() string {
 	return fmt.Sprintf("this proxy is too old: the cluster needs feature level %d, and the proxy has level %d", e.Needed, KnownLevel)
 }
+
+// EarlyEntries reports whether entries of global indexes are committed before their rows, and outlast them. Proxies of level 6 take an entry for a row.
+func (l Levels) EarlyEntries() bool { return l.Installed >= 7 }
