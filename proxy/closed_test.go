@@ -189,7 +189,8 @@ func (k *kit) wantClosed() {
 		}
 	}
 	// Each function with the rights of its owner refuses a call with made-up arguments, or is known to do no harm.
-	harmless := `p.proname IN ('told', 'grant_create', 'revoke_create', 'lend_keys') OR oidvectortypes(p.proargtypes) IN ('boolean', 'bigint[], integer[]')
+	harmless := `p.proname IN ('told', 'grant_create', 'revoke_create', 'lend_keys', 'await_barrier')
+		OR oidvectortypes(p.proargtypes) IN ('boolean', 'bigint[], integer[]')
 		OR p.proname IN ('follow_key', 'tell_lost_keys', 'tell_wanted_keys', 'relocation_state', 'count_crossing', ` +
 		`'misses_crossing', 'journal_applied', 'journal_definitions')`
 	calls := k.ask(0, `SELECT CASE WHEN p.prorettype = 'trigger'::regtype THEN format('CREATE TEMP TABLE bait (id int); `+

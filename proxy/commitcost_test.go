@@ -57,9 +57,10 @@ func (k *kit) valuesOn(shard int) (values []string) {
 
 func (k *kit) wantEntriesRight() {
 	k.t.Helper()
+	k.srv.Entries.Sweep(k.t.Context())
 	found, err := k.srv.Uniques().Check(k.t.Context())
 	for _, d := range found {
-		if d.Err != nil || d.Differs() {
+		if d.Err != nil || d.Missing+d.Orphans > 0 {
 			k.t.Errorf("index %s: %v, %v", d.Unique.Name, &d, d.Err)
 		}
 	}
@@ -80,31 +81,31 @@ func TestEntriesAreCheap(t *testing.T) {
 	c.wantPipe("1 Z:I", parse("named", insert), syncM)
 	own, away := k.valuesOn(1), k.valuesOn(0)
 	for name, form := range map[string]struct {
-		ownStatements, awayStatements int64
-		insert                        func(seat string)
+		statements int64
+		insert     func(seat string)
 	}{
-		"simple":  {4, 8, func(seat string) { c.want(literal(seat), "C:INSERT 0 1 Z:I") }},
-		"unnamed": {4, 8, func(seat string) { c.wantPipe("1 2 C:INSERT 0 1 Z:I", join(run(insert, user, seat))...) }},
-		"named": {4, 8, func(seat string) {
+		"simple":  {5, func(seat string) { c.want(literal(seat), "C:INSERT 0 1 Z:I") }},
+		"unnamed": {5, func(seat string) { c.wantPipe("1 2 C:INSERT 0 1 Z:I", join(run(insert, user, seat))...) }},
+		"named": {5, func(seat string) {
 			c.wantPipe("2 n C:INSERT 0 1 Z:I", bind("", "named", user, seat), &pgproto3.Describe{ObjectType: 'P'}, executeM("", 0), syncM)
 		}},
-		"block": {5, 10, func(seat string) { c.does("BEGIN"); c.does(literal(seat)); c.does("COMMIT") }},
+		"block": {6, func(seat string) { c.does("BEGIN"); c.does(literal(seat)); c.does("COMMIT") }},
 	} {
 		statements, writes := k.leastCost(func(run int) { form.insert(own[run]) })
-		if t.Logf("%s, own shard: %d statements in %d writes", name, statements, writes); statements != form.ownStatements {
-			t.Errorf("%s: an entry on the row's shard costs %d statements, want %d", name, statements, form.ownStatements)
+		if t.Logf("%s, own shard: %d statements in %d writes", name, statements, writes); statements != form.statements {
+			t.Errorf("%s: an entry on the row's shard costs %d statements, want %d", name, statements, form.statements)
 		}
 		statements, writes = k.leastCost(func(run int) { form.insert(away[run]) })
-		if t.Logf("%s, other shard: %d statements in %d writes", name, statements, writes); statements != form.awayStatements {
-			t.Errorf("%s: an entry on another shard costs %d statements, want %d", name, statements, form.awayStatements)
+		if t.Logf("%s, other shard: %d statements in %d writes", name, statements, writes); statements != form.statements {
+			t.Errorf("%s: an entry on another shard costs %d statements, want %d", name, statements, form.statements)
 		}
 		own, away = own[4:], away[4:]
 	}
 	if statements, _ := k.leastCost(func(run int) {
 		k.ask(0, "SELECT setval('posts_id_seq', "+away[run]+", false)")
 		c.does("INSERT INTO posts (user_id) VALUES (" + user + ")")
-	}); statements > 9 {
-		t.Errorf("an INSERT with a serial id costs %d statements, want at most 9", statements)
+	}); statements > 6 {
+		t.Errorf("an INSERT with a serial id costs %d statements, want at most 6", statements)
 	}
 	k.wantEntriesRight()
 	k.atRest()
@@ -134,8 +135,8 @@ func TestEntriesOnTheOwnShard(t *testing.T) {
 	k.atRest()
 }
 
-// TestDecisionAheadIsRecovered loses a connection at each step behind a decision that the report has recorded.
-func TestDecisionAheadIsRecovered(t *testing.T) {
+// TestEntryOutlastsALostConnection loses a connection at each step of an INSERT.
+func TestEntryOutlastsALostConnection(t *testing.T) {
 	k := newKit(t)
 	c := k.connect()
 	c.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE)")
@@ -143,9 +144,9 @@ func TestDecisionAheadIsRecovered(t *testing.T) {
 	for _, step := range []struct {
 		shard int
 		text  string
-	}{{1, "report_changes"}, {2, "seats_seat_key"}, {2, "PREPARE TRANSACTION"}, {1, "COMMIT"}, {2, "COMMIT PREPARED"}} {
+	}{{1, "told()"}, {2, "ENTRY"}, {1, "COMMIT"}} {
 		for _, act := range []harm{cutBefore, cutAfter} {
-			r := k.mid[step.shard].on(step.text, act)
+			r := k.mid[step.shard].on(strings.Replace(step.text, "ENTRY", ","+seats[0]+")", 1), act)
 			got := c.query("INSERT INTO seats VALUES (" + itoa(k.keyOn(1, 0)) + ", " + seats[0] + ")")
 			<-r.done
 			waitFor(t, "what is left over ends", func() bool { return k.prepared() == 0 })
@@ -167,7 +168,7 @@ func TestDecisionAheadIsRecovered(t *testing.T) {
 func TestDeleteWaitsForAPreparedEntry(t *testing.T) {
 	k := newKit(t)
 	writer, remover := k.connect(), k.connect()
-	writer.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE)")
+	writer.does("CREATE TABLE seats (user_id bigint NOT NULL, seat int UNIQUE DEFERRABLE)")
 	user := itoa(k.keyOn(1, 0))
 	writer.does("BEGIN; INSERT INTO seats VALUES (" + user + ", " + k.valuesOn(2)[0] + ")")
 	finish := k.halfCommitted(writer, 2)

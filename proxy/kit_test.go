@@ -230,7 +230,8 @@ func (k *kit) atRest() {
 	k.t.Helper()
 	waitFor(k.t, "backends come back to their pools", func() bool {
 		used, open := 0, 0
-		for _, p := range k.srv.PoolStats() {
+		for _, pool := range k.srv.Pools.All() {
+			p := pool.Stats()
 			used += p.Used
 			open += p.Idle
 		}

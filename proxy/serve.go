@@ -71,6 +71,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		s.sessions.Drain(now, quiet, hasty)
 		select {
 		case <-done:
+			s.Entries.Sweep(ctx)
 			return nil
 		case <-tick.C:
 		case <-ctx.Done():

@@ -31,6 +31,8 @@ type Entries struct {
 	new    map[Entry]topology.ShardID // where the first new row with a value goes
 	Needed bool                       // without them the statement cannot run: new rows are co-located with those to which they refer
 
+	Arbiters []Finder // the entries of these indexes lead new rows to the rows that they meet
+
 	// Met are the places of new rows, by their shard keys, that other rows had taken when the statement ran before: see Effects.Conflicts.
 	Met map[topology.KeyHash][]Entry
 

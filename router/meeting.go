@@ -182,6 +182,9 @@ func (m *meeting) route(t *Template, snap *topology.Snapshot, a *Args, dst []top
 	if a.Entries != nil && a.Entries.ByRow {
 		return t.routeSet(snap, a, keySet{m.own}, dst, from)
 	}
+	if a.Entries != nil {
+		a.Entries.Arbiters = t.Effects.Conflicts
+	}
 	var places []Entry
 	for i := range m.lookups {
 		met := len(dst)
@@ -226,7 +229,7 @@ func (e *Entries) met(t *Template, snap *topology.Snapshot, a *Args, key topolog
 		keys, known := e.Known[entry]
 		switch {
 		case !known:
-			e.Wanted, missing = append(e.Wanted, entry), LookUp
+			e.Wanted, e.Arbiters, missing = append(e.Wanted, entry), t.Effects.Conflicts, LookUp
 		case len(keys) == 0: // it is gone, or is another new row of the statement: the first one decides
 			if shard, ok := e.new[entry]; ok {
 				return shard, missing
@@ -252,13 +255,10 @@ func (m *meeting) shardFor(t *Template, snap *topology.Snapshot, a *Args, met to
 		return met, nil
 	}
 	own, err := t.routeSet(snap, a, keySet{m.own}, nil, 0)
-	switch {
-	case err != nil || len(own) == 0 || own[0] == met:
+	if err != nil || len(own) == 0 || own[0] == met {
 		return met, err
-	case !t.seeks():
-		return met, errMovesMet()
 	}
-	a.Entries.Moves = true
+	a.Entries.Moves = a.Entries.Moves || t.seeks() // else the entry is taken there, unless it has no row: see Entries.met
 	return own[0], nil
 }
 

@@ -38,7 +38,7 @@ func (s *service) mendEntries(ctx context.Context) error {
 	if i := slices.IndexFunc(found, func(d globalindex.Difference) bool { return d.Err != nil }); i >= 0 {
 		return found[i].Err
 	}
-	if err != nil || !slices.ContainsFunc(found, func(d globalindex.Difference) bool { return d.Differs() }) {
+	if err != nil || !slices.ContainsFunc(found, func(d globalindex.Difference) bool { return d.Missing+d.Orphans > 0 }) {
 		return err
 	}
 	results, err := builder.Mend(ctx)

@@ -62,7 +62,12 @@ const policy = `
 
 	shard/globalindex                                                   < proxy/transaction
 	wire topology proxy/backend proxy/transaction shard/fence           < proxy/replay
-	proxy/replay                                                        < proxy/cluster
+	wire topology proxy/backend proxy/transaction shard/fence           < proxy/entries
+	shard/globalindex                                                   < proxy/entries
+	proxy/entries                                                       < proxy/branch
+	proxy/entries                                                       < proxy/locate
+	proxy/entries                                                       < proxy/constraints
+	proxy/replay proxy/entries                                          < proxy/cluster
 	proxy/replay                                                        < admin
 	errgroup                                                            < internal/waves
 

@@ -55,6 +55,7 @@ type Retries struct {
 	NoCopy bool // and the last time there was none
 
 	Taken   []int64 // places of values that rows of other shards have, though the statement has met copies of these rows
+	Misled  bool    // an entry without a row may have led a new row to a wrong shard
 	Tried   bool    // it has missed on the shards that it could try
 	Doubted bool    // it has run again as it may have met something that was just being written
 

@@ -72,14 +72,14 @@ func (c *Conn) Rows(ctx context.Context, sql string, args ...string) ([][]string
 		bind = bindOfTexts(args)
 	}
 	c.appendStatement(sql, nil, bind)
-	return c.rows(ctx, nil)
+	return c.rows(ctx)
 }
 
 // RowsByName is Rows for a statement that the backend has prepared.
 func (c *Conn) RowsByName(ctx context.Context, name string, args ...string) ([][]string, error) {
 	out := wire.AppendBind(c.Append(), "", name, bindOfTexts(args))
 	c.SetAppended(wire.AppendEmpty(wire.AppendExecute(out, "", 0), 'S'))
-	return c.rows(ctx, nil)
+	return c.rows(ctx)
 }
 
 // bindOfTexts returns the body of Bind after the names, for parameters and results as text.
@@ -94,7 +94,7 @@ func bindOfTexts(args []string) []byte {
 // Execute is Rows for a statement of which only the command tag matters. bind is the body of Bind after the names, nil for a simple Query.
 func (c *Conn) Execute(ctx context.Context, sql string, types, bind []byte) (tag string, err error) {
 	c.appendStatement(sql, types, bind)
-	_, err = c.rows(ctx, &tag)
+	err = c.receive(ctx, nil, func(of string) { tag = of })
 	return tag, err
 }
 
@@ -116,13 +116,20 @@ func (c *Conn) rowsPrepared(ctx context.Context, sql string) ([][]string, error)
 	}
 	out = wire.AppendBind(out, "", "again", make([]byte, 6))
 	c.SetAppended(wire.AppendEmpty(wire.AppendExecute(out, "", 0), 'S'))
-	rows, err := c.rows(ctx, nil)
+	rows, err := c.rows(ctx)
 	c.planned = err == nil
 	return rows, err
 }
 
-// rows sends what the stream has appended, and reads the answer up to ReadyForQuery. If tag is not nil, it gets the last command tag, and rows are dropped.
-func (c *Conn) rows(ctx context.Context, tag *string) (rows [][]string, err error) {
+// rows is receive for the rows of all statements.
+func (c *Conn) rows(ctx context.Context) (rows [][]string, err error) {
+	err = c.receive(ctx, &rows, nil)
+	return rows, err
+}
+
+// receive sends what the stream has appended, and reads the answer up to ReadyForQuery. It appends to rows, and calls completed with each command tag.
+// Both may be nil.
+func (c *Conn) receive(ctx context.Context, rows *[][]string, completed func(tag string)) (err error) {
 	stop := context.AfterFunc(ctx, func() { _ = c.Conn().SetDeadline(time.Unix(1, 0)) })
 	defer func() {
 		if !stop() {
@@ -132,40 +139,40 @@ func (c *Conn) rows(ctx context.Context, tag *string) (rows [][]string, err erro
 	}()
 	c.Unnamed = 0
 	if err := c.Flush(); err != nil {
-		return nil, err
+		return err
 	}
 	var refused error
 	for {
 		m, err := c.Next(rowMax)
 		if err != nil {
 			c.Broken = true
-			return nil, err
+			return err
 		}
 		switch m[0] {
 		case 'C':
-			if tag != nil {
-				*tag = strings.TrimSuffix(string(m[5:]), "\x00")
+			if completed != nil {
+				completed(strings.TrimSuffix(string(m[5:]), "\x00"))
 			}
 		case 'D':
-			if tag != nil {
+			if rows == nil {
 				continue
 			}
 			row, err := wire.DataRow(m[5:])
 			if err != nil {
 				c.Broken = true
-				return nil, err
+				return err
 			}
-			rows = append(rows, row)
+			*rows = append(*rows, row)
 		case 'E':
 			e, err := wire.DecodeError(m[5:])
 			if err != nil || e.Fatal() {
 				c.Broken = true
-				return nil, cmp.Or[error](err, e)
+				return cmp.Or[error](err, e)
 			}
 			refused = e
 		case 'Z':
 			c.Status = m[5]
-			return rows, refused
+			return refused
 		}
 	}
 }

@@ -18,6 +18,7 @@ type Key struct {
 	Address  string // host:port, or the path of a Unix socket
 	Database string
 	User     string
+	Shared   bool // the connections run statements that sessions share, and no session gets them
 }
 
 func (k Key) String() string { return k.User + "@" + k.Address + "/" + k.Database }
@@ -91,6 +92,7 @@ type Waiter struct {
 	Wary   bool        // the session has just lost a connection: an idle connection is checked before the session gets it
 
 	Borrows   bool // the session gets its connections beyond the limits: see Conn.SetBorrowed
+	Hasty     bool // it gets ErrFull where it would have to wait
 	MayBorrow bool // a long wait for the budget ends with ErrStarved
 
 	held bool // a gate has held the session back: afterwards all such sessions come at once, and Limits.Waiting does not apply to them
@@ -171,6 +173,10 @@ func (g *gate) enter(p *Pool, w *Waiter) error {
 		g.mu.Unlock()
 		return nil
 	}
+	if w.Hasty {
+		g.mu.Unlock()
+		return ErrFull
+	}
 	w.enlist(p.budget)
 	if !g.holds(w, w.since) {
 		g.countIn()
@@ -226,6 +232,10 @@ func (p *Pool) acquire(ctx context.Context, w *Waiter) (*Conn, error) {
 				return c, err
 			}
 			return p.dial(ctx, w)
+		}
+		if w.Hasty {
+			p.mu.Unlock()
+			return nil, ErrFull
 		}
 		if most := p.limits.Load().Waiting; most > 0 && len(p.waiters) >= most && !w.Inside && !w.held {
 			p.mu.Unlock()

@@ -32,6 +32,7 @@ func (p *Pool) Conns() []ConnInfo {
 		}
 		list = append(list, ConnInfo{
 			Key: p.key, PID: c.Key.PID, Active: !slices.Contains(p.idle, c), Born: c.born, Used: used, TLS: wire.IsTLS(c.Conn()), Outdated: c.outdated(),
+			Service: p.key.Shared,
 		})
 	}
 	return list

@@ -224,6 +224,8 @@ func (b *budget) take(p *Pool, w *Waiter) (*Conn, error) {
 	for {
 		if b.tryTake() {
 			return nil, nil
+		} else if w.Hasty {
+			return nil, ErrFull
 		}
 		b.mu.Lock()
 		if b.room() {

@@ -1,13 +1,11 @@
 package branch
 
 import (
-	"slices"
-
 	"shardproxy/proxy/transaction"
 	"shardproxy/shard/globalindex"
 )
 
-// TakeReport returns the answer to lane.ExecuteReport, and notes what the shard has said or done beside it.
+// TakeReport returns the answer to lane.ExecuteReport, and notes the identity of the transaction.
 func (tx *Transaction) TakeReport(b *Branch) (globalindex.Report, error) {
 	r, err := globalindex.ParseReport(b.report, tx.params.Foreign)
 	if b.report = nil; err != nil {
@@ -18,32 +16,7 @@ func (tx *Transaction) TakeReport(b *Branch) (globalindex.Report, error) {
 		b.identity = transaction.Identity{XID: r.XID, History: r.History}
 		b.noteIdentity(false)
 	}
-	if r.Decided {
-		b.recordOf = tx.gid
-	}
-	for i := range r.Changes {
-		e := &r.Changes[i]
-		if r.Late {
-			b.CheckAtCommit(e.Entries)
-		}
-		if e.Written {
-			b.keys.Note(e.Hash())
-		}
-	}
 	return r, nil
-}
-
-// RecordAhead returns the values by which a report on a branch records the decision of the commit.
-func (tx *Transaction) RecordAhead(b *Branch) (gid, participant string) {
-	tx.recordedBy = tx.client.Routes.Snap.Epoch
-	return tx.gidFor(b), transaction.ParticipantByPlace(tx.recordedBy)
-}
-
-// NoteNamed notes that the record of RecordAhead names a place that the branch's shard owns.
-func (tx *Transaction) NoteNamed(b *Branch) {
-	if tx.recordedBy == tx.client.Routes.Snap.Epoch {
-		b.namedIn = tx.gid
-	}
 }
 
 // BeforeEntries returns the conditions that a branch evaluates before it changes entries. others are the groups of the transaction's other shards.
@@ -69,11 +42,6 @@ func (tx *Transaction) gidFor(decider *Branch) string {
 
 // useAdvance names a commit, and notes what statements for entries have done for it ahead.
 func (tx *Transaction) useAdvance(commit *transaction.TwoPhase, first *Branch, others []*Branch) {
-	gid := tx.gidFor(first)
-	commit.Recorded = first.recordOf == gid
-	if commit.Recorded && slices.ContainsFunc(others, func(b *Branch) bool { return b.namedIn != gid }) { // that record stays, and decides about no part
-		commit.Recorded, tx.gid = false, ""
-	}
 	commit.GID, commit.Held = tx.gidFor(first), make(map[string]transaction.Groups)
 	for _, b := range others {
 		if b.heldFor == commit.GID {

@@ -85,11 +85,10 @@ type inBlock struct {
 
 	HasReported bool // only then can its foreign keys be waiting for keys: see TakeReport
 
-	// Statements for entries do a part of the commit in two phases ahead. These are names of that commit: see Transaction.gidFor.
-	recordOf string             // the shard has the record of its decision
-	namedIn  string             // that record names this shard
-	heldFor  string             // the shard holds the locks of transaction.HoldPartCondition
-	held     transaction.Groups // for these groups
+	hasEntries bool // it has changed entries of global indexes, which other connections do not see
+
+	heldFor string             // the commit for which the shard holds the locks of transaction.HoldPartCondition: see Transaction.holdAhead
+	held    transaction.Groups // for these groups
 }
 
 // clear resets a branch, and keeps its buffers for reuse.
@@ -130,7 +129,13 @@ func (b *Branch) Writes(keys router.Keys) {
 // WritesEntries is Writes for entries of global indexes. locks says that an entry may protect something, which that of a new id does not.
 func (b *Branch) WritesEntries(keys router.Keys, locks bool) {
 	b.Wrote, b.Changed, b.onlyEntries, b.locking = true, true, b.onlyEntries || !b.Wrote, b.locking || locks
+	b.hasEntries = true
 	b.keys.Add(keys)
+}
+
+// NoteWaiting notes that the branch waits for the writer of a unique value. Later statements must see all parts of that writer: see heldLocks.
+func (b *Branch) NoteWaiting() {
+	b.Wrote, b.onlyEntries, b.locking = true, b.onlyEntries || !b.Wrote, true
 }
 
 // NoteUse notes that the current round uses the branch.

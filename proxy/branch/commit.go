@@ -168,6 +168,7 @@ func (tx *Transaction) afterEnd(committed bool) {
 	if committed || tx.round.Open {
 		tx.round.Bar()
 	}
+	tx.endEarly(committed)
 	before := tx.Before
 	for _, b := range tx.set.All {
 		if b.Begun && !committed && b.joined != nil {

@@ -33,7 +33,7 @@ type Observer interface {
 // owner implements lane.Owner.
 type owner Branch
 
-func (o *owner) Sending()             { o.set.client.NoteSending(&o.Visitor, o.Conn, o.Node != nil) }
+func (o *owner) Sending()             { o.set.client.NoteSending(&o.Visitor, o.Conn.Pool(), o.Node != nil) }
 func (o *owner) Answered()            { o.set.client.NoteAnswered(&o.Visitor) }
 func (o *owner) Lose(err error) error { return o.set.lose((*Branch)(o), err) }
 

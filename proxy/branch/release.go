@@ -149,6 +149,7 @@ func (s *Set) lose(b *Branch, err error) error {
 // Leave gives back all backends of the session. It closes those that are in a transaction or still owe an answer.
 func (s *Set) Leave() {
 	s.quota.EndScatter()
+	s.tx.endEarly(false)
 	defer s.endWide()
 	for len(s.All) > 0 {
 		b := s.All[0]

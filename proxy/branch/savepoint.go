@@ -30,6 +30,7 @@ func (tx *Transaction) Savepointed(trial bool, f func() (string, error)) (string
 		case !hasSavepoint || err != nil && !attempt.IsUndone(err): // then the client's transaction has failed
 			continue
 		case err != nil || trial:
+			tx.Early.undone = true
 			_ = b.Drain()
 			sql := "ROLLBACK TO SAVEPOINT " + conflictSavepoint + "; RELEASE SAVEPOINT " + conflictSavepoint
 			if b.Reports = slices.Contains(telling, b); !b.Reports {
@@ -86,6 +87,7 @@ func (tx *Transaction) savepoint(ctx context.Context, t *router.Template, sql st
 		tx.Release(t.Utility.Tx.Name)
 		tx.out.Complete("RELEASE")
 	case router.RollbackTo:
+		tx.Early.undone = true
 		local := tx.Local
 		savepoint := tx.RollbackTo(t.Utility.Tx.Name)
 		for name, c := range tx.Cursors {

@@ -24,8 +24,9 @@ type Transaction struct {
 	Defers     bool  // SET CONSTRAINTS … DEFERRED has run
 	Unreported error // an error between two statements that failed the transaction: the next statement reports it
 
-	gid, decider string         // the name of its commit in two phases, and the shard that is expected to decide: see Transaction.gidFor
-	recordedBy   topology.Epoch // the map by which a shard has recorded the decision ahead
+	gid, decider string // the name of its commit in two phases, and the shard that is expected to decide: see Transaction.gidFor
+
+	Early Early
 
 	defines     bool   // it has run DDL on several shards, if only for objects that plans do not depend on
 	definitions string // see Schema.beginSteps

@@ -68,10 +68,10 @@ func (c *Client) countRound(took time.Duration) {
 }
 
 // NoteSending notes that a backend is about to get messages.
-func (c *Client) NoteSending(by *Visitor, be *backend.Conn, replica bool) {
+func (c *Client) NoteSending(by *Visitor, to *backend.Pool, replica bool) {
 	if c.visit(by); c.trace.round != nil {
 		v := c.traceVisit(by)
-		v.Address, v.Replica = be.Pool().Key().Address, replica
+		v.Address, v.Replica = to.Key().Address, replica
 	}
 }
 

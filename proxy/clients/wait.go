@@ -12,11 +12,11 @@ import (
 // BeginWait gives a channel that a cancel closes. It is valid until EndWait.
 func (c *Client) BeginWait() <-chan struct{} {
 	defer c.Waiter.Task.AnnounceBlocking() // AnnounceBlocking may yield the processor, and a cancel meanwhile must find the channel
-	return c.BeginParking()
+	return c.beginParking()
 }
 
-// BeginParking is BeginWait for a session that parks its task, so that the loop needs no other runner.
-func (c *Client) BeginParking() <-chan struct{} {
+// beginParking is BeginWait for a session that parks its task, so that the loop needs no other runner.
+func (c *Client) beginParking() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wake = make(chan struct{})
@@ -28,6 +28,33 @@ func (c *Client) EndWait() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wake = nil
+}
+
+// ParkUntil waits until done is closed. The session's task must be woken then. The error is backend.ErrCanceled, or that of ctx.
+func (c *Client) ParkUntil(ctx context.Context, done <-chan struct{}) error {
+	canceled, task := c.beginParking(), c.Waiter.Task
+	defer c.EndWait()
+	defer context.AfterFunc(ctx, task.Wake)()
+	for task != nil && !isClosed(done) && !isClosed(canceled) && ctx.Err() == nil {
+		task.Park()
+	}
+	select {
+	case <-done:
+		return nil
+	case <-canceled:
+		return backend.ErrCanceled
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // UntilCanceled gives a context that a cancel ends, with backend.ErrCanceled as the cause. The caller must call end.

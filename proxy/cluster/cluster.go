@@ -9,6 +9,7 @@ import (
 	"shardproxy/internal/sleep"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster/drift"
+	"shardproxy/proxy/entries"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
 	"shardproxy/topology/inspect"
@@ -45,6 +46,10 @@ func New(cfg Config) (*Cluster, error) {
 	s.Schema = newSchemaKeeper(s.Service, s.Pools, s.InForce, s.Level, cfg.Log)
 	s.Stats.started = time.Now()
 	s.Numbers = newNumbers(s)
+	s.Entries = entries.New(entries.Config{
+		Pools: s.Pools, Watch: s.Watch, Role: role, Secret: s.Schema.Secret, Snapshot: s.Snapshot, Stamp: s.InForce.StampOf, Lease: s.Level.ReadLease,
+		Log: cfg.Log,
+	})
 	s.Decisions = transaction.NewDecisions(s.Service)
 	s.Recovery = transaction.NewRecovery(transaction.RecoveryConfig{
 		Cluster: cfg.Cluster, Decisions: s.Decisions, Service: s.Service, Watch: s.Watch, Sessions: s.Pools, Snapshot: s.Snapshot,
@@ -111,6 +116,7 @@ func (s *Cluster) Maintain(ctx context.Context) {
 	wg.Go(func() { _ = s.Service.Run(ctx) })
 	wg.Go(func() { _ = s.Watch.Run(ctx) })
 	wg.Go(func() { _ = s.Recovery.Run(ctx) })
+	wg.Go(func() { _ = s.Entries.Run(ctx) })
 	wg.Go(func() { _ = s.Journal.Run(ctx) })
 	wg.Go(func() { s.Schema.run(ctx) })
 	wg.Go(func() { s.NewHoldWatch().run(ctx) })

@@ -26,6 +26,9 @@ func (s *Cluster) Leases() []LeaseInfo {
 	ours := s.InForce.StampOf(s.Snapshot())
 	var list []LeaseInfo
 	for _, p := range s.Pools.All() {
+		if p.Key().Shared {
+			continue
+		}
 		info := LeaseInfo{Key: p.Key()}
 		if lease := p.Lease(); lease != nil {
 			info.Fenced, info.Fence, info.Confirmed, info.Stale = true, lease.Epoch, lease.At, lease.Epoch > ours

@@ -5,6 +5,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster/drift"
+	"shardproxy/proxy/entries"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
@@ -71,7 +72,7 @@ func (s *Cluster) MayOpen(shards int) int {
 	for _, u := range live.Users {
 		roles[u.ServerUser] = true
 	}
-	sessions := len(roles) * live.Pools.Max * shards
+	sessions := (len(roles)*live.Pools.Max + entries.ConnectionsMax) * shards
 	if live.Pools.Total > 0 {
 		sessions = min(sessions, live.Pools.Total)
 	}

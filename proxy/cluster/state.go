@@ -7,6 +7,7 @@ import (
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/cluster/drift"
 	"shardproxy/proxy/cluster/heat"
+	"shardproxy/proxy/entries"
 	"shardproxy/proxy/replay"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
@@ -40,6 +41,7 @@ type Cluster struct {
 	Envs     Envs
 
 	Numbers   *Numbers
+	Entries   *entries.Store
 	Decisions *transaction.Decisions
 	Recovery  *transaction.Recovery
 	Journal   *replay.Journal

@@ -135,7 +135,9 @@ func (s *Cluster) Counters() Counters {
 func (s *Cluster) PoolStats() []backend.Stats {
 	var list []backend.Stats
 	for _, p := range s.Pools.All() {
-		list = append(list, p.Stats())
+		if !p.Key().Shared {
+			list = append(list, p.Stats())
+		}
 	}
 	return list
 }

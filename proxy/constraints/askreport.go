@@ -2,7 +2,6 @@ package constraints
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"shardproxy/proxy/backend"
@@ -13,16 +12,12 @@ import (
 	"shardproxy/router"
 	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
-	"shardproxy/wire"
 )
 
-// Nearly every INSERT writes an entry. So the question for the report leaves with the statement, and the report does as much of the commit as it can
-// (docs/decisions/0036-global-indexes.md):
+// Nearly every INSERT writes an entry. So the question for the report leaves with the statement:
 //
-//	the row's shard     BEGIN, INSERT, report and decision ─────────────────────────────────────────► COMMIT
-//	the entry's shard                                      BEGIN, change and locks ──► PREPARE TRANSACTION ──► COMMIT PREPARED
-//
-// What is done ahead is only a guess. The commit checks it, and does the rest.
+//	the row's shard     BEGIN, INSERT, report ─────────────────────────────► COMMIT
+//	the entry's shard                          INSERT, shared by sessions
 
 // WriteOnOne is Atomically for a statement on one shard. send runs the statement if the question for the report cannot leave with it.
 func (s *Settler) WriteOnOne(ctx context.Context, t *router.Template, p execute.Fragment, send func(*branch.Branch) (string, error)) (string, error) {
@@ -80,23 +75,10 @@ func (s *Settler) beginAlone(ctx context.Context, shard topology.ShardID) error 
 
 // runAndAskReport runs a write on its only shard. The shard owes the report afterwards.
 func (s *Settler) runAndAskReport(b *branch.Branch, p execute.Fragment) (string, error) {
-	var request globalindex.ReportRequest
-	if !s.meetsCopies() && !s.client.Routes.Snap.AnyHeld() {
-		// ON CONFLICT needs the report if a value is taken: see taken.
-		request.WritesOwn = len(s.changes.conflicts) == 0 && !slices.ContainsFunc(s.changes.gives, func(d topology.Drawn) bool { return d.Arbiter })
-		// An uncommitted decision record keeps a restore point waiting. So it is written ahead only if COMMIT follows at once.
-		if s.changes.commitFollows && s.cluster.Schema.Secret() != nil {
-			request.GID, request.Participant = s.tx.RecordAhead(b)
-		}
-	}
-	question, bind, err := s.reportQuestion(request)
-	if err != nil {
-		return "", err
-	}
 	b.Writes(s.stmt.Args.Keys)
 	s.fanout.Queue(b, p, true, true)
-	err = b.ReceiveAhead(func() {
-		b.AskBehind(question, bind, lane.ExecuteReport)
+	err := b.ReceiveAhead(func() {
+		s.queueReport(b)
 		if !s.stmt.Extended || s.changes.commitFollows {
 			b.Sync()
 		}
@@ -107,12 +89,9 @@ func (s *Settler) runAndAskReport(b *branch.Branch, p execute.Fragment) (string,
 	return b.Tag, nil
 }
 
-// reportQuestion returns the statement that asks for a report, and the body of its Bind. The statement has no name: see branch.Branch.Call.
-func (s *Settler) reportQuestion(request globalindex.ReportRequest) (*backend.Statement, []byte, error) {
-	request.ChecksKeys = s.branches.Schema.Current().HasKeys()
-	call := s.branches.Caller().Report(request)
-	bind, err := (&wire.Bind{}).With(nil, nil, call.Params, lane.PlainResult)
-	return &backend.Statement{SQL: call.SQL}, bind, err
+// queueReport adds the question for the report to a branch's output. The statement has no name: see branch.Branch.Call.
+func (s *Settler) queueReport(b *branch.Branch) {
+	b.AskBehind(&backend.Statement{SQL: s.branches.Caller().Report(s.branches.Schema.Current().HasKeys())}, lane.BindNothing, lane.ExecuteReport)
 }
 
 // askReport asks a branch for its report, unless it owes one.
@@ -120,11 +99,7 @@ func (s *Settler) askReport(b *branch.Branch) error {
 	if b.Owes(lane.ExecuteReport) {
 		return nil
 	}
-	question, bind, err := s.reportQuestion(globalindex.ReportRequest{})
-	if err != nil {
-		return err
-	}
-	b.AskBehind(question, bind, lane.ExecuteReport)
+	s.queueReport(b)
 	return s.fanout.PushOwn(b)
 }
 
@@ -143,22 +118,12 @@ func (s *Settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryC
 		}
 	}
 	for _, b := range branches {
-		err := b.Receive()
-		if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeUniqueViolation {
-			// of an entry that the shard has written itself; RewordError has reworded it
-			return nil, err
-		}
-		if err != nil {
+		if err := b.Receive(); err != nil {
 			return nil, s.OwnError(err)
 		}
 		report, err := s.tx.TakeReport(b)
 		if err != nil {
 			return nil, err
-		}
-		for _, e := range report.Changes {
-			if report.Hides && !e.Gone {
-				s.open.hiddenKeys = branch.WithNames(s.open.hiddenKeys, e.Entries)
-			}
 		}
 		list = s.takeDeferred(append(list, report.Changes...), len(list), b)
 	}

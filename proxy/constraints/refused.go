@@ -8,10 +8,8 @@ import (
 
 	"shardproxy/internal/timelimit"
 	"shardproxy/proxy/attempt"
-	"shardproxy/proxy/backend"
 	"shardproxy/proxy/branch"
 	"shardproxy/router/shardkey"
-	"shardproxy/shard/globalindex"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -39,14 +37,7 @@ func (s *Settler) parentMoved(_ *branch.Branch, e *wire.Error) error {
 			return nil
 		}
 	}
-	there := false
-	ctx, cancel := context.WithTimeout(context.Background(), timelimit.Of(copyTime))
-	defer cancel()
-	err := s.cluster.Service.On(ctx, &snap.Shards[snap.Owner(topology.HashInt(hash.Signed()))], func(c *backend.Conn) error {
-		rows, err := c.Rows(ctx, globalindex.Taken(finder.Name, hash.Signed()))
-		there = len(rows) > 0
-		return err
-	})
+	there, err := s.hasRow(snap, finder.Name, hash.Signed())
 	s.cluster.LookUpCache.Forget(finder.Name, hash.Signed())
 	if err != nil || !there {
 		return nil

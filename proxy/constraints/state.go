@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"shardproxy/proxy/entries"
 	"shardproxy/proxy/firing"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -18,6 +19,7 @@ type changes struct {
 	strays    *atomic.Int32    // router.Template.Habits().Strays, if its rows may refer to other shards
 
 	onEachCopy bool // it does the same on every shard, as a write of a reference table does
+	draws      bool // the proxy draws numbers for it
 	moves      bool // it moves rows to other shards
 	cascades   bool // it writes a reference table, and foreign keys may change other rows with it: see SparingCopies
 	sparing    bool // SparingCopies has turned its setting on
@@ -27,6 +29,8 @@ type changes struct {
 	commitFollows bool // it is the only statement, and the client has asked for the commit already: see commitsAtOnce
 	trusts        bool // it runs on a remembered shard: see Settler.trusting
 	upserts       bool // it is undone if another shard has one of its values: see Settler.TryUpsert
+
+	replaced map[entries.Entry]bool // see Settler.readRivals
 
 	met       rowConflicts // what its new rows have met, while key ranges move
 	orphan    error        // a row has no parent, though its foreign key may find the key: see orphanError
@@ -45,6 +49,7 @@ type triggers struct {
 // openWork is the state of a transaction.
 type openWork struct {
 	reported   bool        // a statement has reported what it has changed: so may the triggers that it has deferred
+	relocated  bool        // it has moved rows to other shards
 	wanted     []wantedKey // keys to which rows refer, and that no row had yet: see FindLateParents
 	hiddenKeys []string    // tables of entries that it has written, and whose values its errors must not show
 	trusted    int         // how many statements have run with changes.trusts; trustedMax: no further one may
@@ -122,7 +127,7 @@ func (s *Settler) Reports(t *router.Template) bool {
 func (s *Settler) ExpectReports(t *router.Template) {
 	s.changes.reports, s.changes.conflicts, s.changes.gives = s.Reports(t), t.Effects.Conflicts, t.Effects.Gives
 	s.triggers.awaited, s.triggers.catches = t.Effects.Awaited, t.Effects.Catches
-	s.changes.handled = t.Effects.Handled
+	s.changes.handled, s.changes.draws = t.Effects.Handled, len(t.Effects.Numbers) > 0
 	if lazy := s.lazyWrites(t); lazy != nil {
 		s.changes.gives, s.changes.handled = slices.Concat(s.changes.gives, lazy.Gives), lazy.Handled
 	}

@@ -33,6 +33,12 @@ func (s *Settler) InspectError(b *branch.Branch, e *wire.Error, ownText bool) er
 		s.mustReport = true
 		s.round.WantRerun(e.Code)
 	}
+	if s.mayBeMisled(e) {
+		s.stmt.History.Retries.Misled = true
+		if again := s.stmt.Missed(); again != nil {
+			return again
+		}
+	}
 	if e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner && (len(s.changes.conflicts) > 0 || s.stmt.Attempt.Guessed) &&
 		!s.out.Muted() {
 		sent := len(s.stmt.Entries.Known) > 0 || s.stmt.Entries.Met != nil // a new row went to another row, and has not met it
@@ -75,4 +81,18 @@ func (s *Settler) InspectError(b *branch.Branch, e *wire.Error, ownText bool) er
 		}
 	}
 	return nil
+}
+
+// mayBeMisled reports whether an upsert may have failed only because an entry without a row has led it to the wrong shard: see ConfirmFound.
+func (s *Settler) mayBeMisled(e *wire.Error) bool {
+	refused := e.Code == wire.CodeForeignKeyViolation || e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner
+	if !refused || s.confirmsAll() || s.out.Muted() {
+		return false
+	}
+	for entry, keys := range s.stmt.Entries.Known {
+		if len(keys) > 0 && slices.Contains(s.changes.conflicts, entry.Finder) {
+			return true
+		}
+	}
+	return false
 }

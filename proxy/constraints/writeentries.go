@@ -4,12 +4,11 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 
 	"shardproxy/proxy/branch"
-	"shardproxy/proxy/firing"
 	"shardproxy/proxy/lane"
 	"shardproxy/proxy/locate"
-	"shardproxy/proxy/output"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/proxy/transaction"
 	"shardproxy/router"
@@ -18,150 +17,41 @@ import (
 	"shardproxy/wire"
 )
 
-// Some values must be unique over all shards (package globalindex). A statement that may change them runs in a
-// transaction, also on one shard: the shard reports which entries of global indexes have changed, and the proxy writes these
-// on their own shards before the client hears of success.
+// entryChanges are changes of entries, by the shard that stores them.
+type entryChanges map[topology.ShardID][]globalindex.EntryChange
 
-// settle writes the entries of the rows that the current statement has changed. failed is the error of the statement: then
-// its transaction is rolled back, or returns to a savepoint, and what was reported is gone. The
-// client gets no rows of a statement that fails here: given is the position before them. reword changes the error of a value
-// that is taken.
-func (s *Settler) settle(ctx context.Context, failed error, given output.Position, reword func(*wire.Error)) error {
-	s.changes.reports, s.open.reported = false, true
-	if failed != nil {
-		for _, b := range s.branches.All {
-			b.Reports = false
-		}
-		return failed
-	}
-	var reported, awaited []globalindex.EntryChange
-	var waiting []firing.Deferred
-	outer := s.rights
-	defer func() { s.rights = outer }()
+// writeEntries brings the entries up to date with a report.
+func (s *Settler) writeEntries(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
+	s.locate.NoteWritten(reported, len(s.changes.conflicts) == 0 && !s.changes.recounts)
+	s.open.relocated = s.open.relocated || s.changes.moves
+	defer s.branches.SkipAwaitParts()() // changeEntries itself waits for prepared parts, where that matters
 	var err error
-	for more := true; more && err == nil; {
-		reported, err = s.reported(reported)
-		if more = s.isReporting(); err == nil && !more {
-			err = s.passCopies()
-			if waiting = append(s.triggers.fired.Take(), waiting...); len(waiting) > 0 {
-				reported = s.withoutAwaited(reported, &awaited)
-			} else if awaited != nil {
-				reported, awaited = append(awaited, reported...), nil
-			}
-		}
-		if err == nil && len(reported) > 0 && (!more || len(reported) >= gatherMax) {
-			if !more { // cascades may follow
-				s.triggers.fired.NextCascade()
-			}
-			err = s.settleReported(ctx, reported, reword)
-			reported, more = reported[:0], more || s.isReporting()
-		}
-		if err == nil && !more && len(waiting) > 0 {
-			err = s.runDeferred(ctx, waiting[0])
-			waiting, more = waiting[1:], true
-		}
+	for later := remaining(reported); len(later) > 0 && err == nil; {
+		var list []globalindex.EntryChange
+		list, later = s.parentsFirst(later)
+		err = s.writeOnShards(ctx, s.sortEntries(list), len(reported) > entriesAtOnce)
 	}
-	if e, ok := err.(*lane.ServerError); ok {
-		s.rewordUncaught((*wire.Error)(e))
-	}
-	if err == nil && s.rights.owner != outer.owner {
-		err = s.resumeRole(outer.owner)
-	}
-	s.noteStrays()
-	if err == nil && s.changes.keysAdded {
-		err = s.checkKeys()
-	}
-	if err == nil {
-		err = s.checkAwaited()
-	}
-	if err != nil {
-		for _, b := range s.branches.All {
-			b.Reports = false
-			b.DoubtRole()
-		}
-		return s.fanout.EndOwn(ctx, s.missedByHandler(s.stmt.Withhold(given, err)))
-	}
-	return nil
-}
-
-// isReporting reports whether a shard has more to report.
-func (s *Settler) isReporting() bool {
-	return slices.ContainsFunc(s.branches.All, func(b *branch.Branch) bool { return b.Reports })
-}
-
-// settleReported brings the tables of keys and the entries up to date with what was reported.
-func (s *Settler) settleReported(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
-	reported, err := s.compareGiven(ctx, reported)
-	if err == nil {
-		var events map[string]*keyEvents
-		events, reported = s.sortKeyEvents(reported)
-		err = s.settleKeys(ctx, events)
-	}
-	if err == nil {
-		err = s.awaitPlaces(ctx, reported)
-	}
-	if err == nil {
-		err = s.writeEntries(ctx, reported, reword)
+	if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeUniqueViolation && e.Schema == topology.IndexSchema {
+		return s.taken(e.Table, reported, (*wire.Error)(e), reword)
 	}
 	return err
 }
 
-// gatherMax is how many entries are gathered before they are written. If possible, all entries of a statement are written together:
-// a shard may report the row that takes a value before the row that gives it up.
-const gatherMax = 100_000
-
-// awaitPlaces waits until no entry is about to move to another shard. If the transaction must keep its map, the statement
-// runs again by the next one, or the client has to run the transaction again.
-func (s *Settler) awaitPlaces(ctx context.Context, reported []globalindex.EntryChange) error {
-	held := func(e globalindex.EntryChange) bool { return s.client.Routes.Snap.Held(e.Hash()) }
-	for !s.client.IgnoresHold && slices.ContainsFunc(reported, held) {
-		if again, err := s.locate.Retry(ctx, router.Held); !again {
-			s.stmt.RetractAnswer() // the client gets an error, or the rows of the next attempt
-			return err
-		}
-	}
-	return nil
-}
-
-// entryChanges are changes of entries on one shard, by the names of their tables.
-type entryChanges map[string]*entryChange
-
-type entryChange struct {
-	gone, came rowbuf.Buffer
-	keys       router.Keys
-	unexamined bool // no shard has said whether errors may show the values that have come
-	recorded   bool // the record of the decision names one of the places
-}
-
 // sortEntries gives the changes by the shard that has the entries.
-func (s *Settler) sortEntries(reported []globalindex.EntryChange) map[topology.ShardID]entryChanges {
-	s.locate.NoteWritten(reported, len(s.changes.conflicts) == 0 && !s.changes.recounts)
-	changes := make(map[topology.ShardID]entryChanges)
-	for _, e := range remaining(reported) {
+func (s *Settler) sortEntries(list []globalindex.EntryChange) entryChanges {
+	changes := make(entryChanges)
+	for _, e := range list {
 		if e.Gone {
 			s.cluster.LookUpCache.Forget(e.Entries, e.Place)
-		} else if len(reported) <= rememberedMax {
+		} else if len(list) <= rememberedMax {
 			s.remember(&e)
 		}
-		if e.Written {
+		if e.Gone && len(s.changes.replaced) > 0 && s.changes.replaced[s.entryOf(&e)] {
+			s.tx.Early.Left = append(s.tx.Early.Left, s.entryOf(&e))
 			continue
 		}
 		shard := s.client.Routes.Snap.Owner(e.Hash())
-		if changes[shard] == nil {
-			changes[shard] = make(entryChanges)
-		}
-		c := changes[shard][e.Entries]
-		if c == nil {
-			c = new(entryChange)
-			changes[shard][e.Entries] = c
-		}
-		if c.keys.Note(e.Hash()); e.Gone {
-			c.gone.AppendText(e.Entry)
-		} else {
-			c.came.AppendText(e.Entry)
-			c.unexamined = c.unexamined || !e.Examined
-		}
-		c.recorded = c.recorded || e.Recorded
+		changes[shard] = append(changes[shard], e)
 	}
 	return changes
 }
@@ -198,39 +88,41 @@ func remaining(reported []globalindex.EntryChange) []globalindex.EntryChange {
 // that is quicker, and two such large writes seldom have the same values.
 const entriesAtOnce = 1000
 
-// writeEntries changes the entries, on one shard after another in the order of the map: so two statements with the same values cannot deadlock.
-func (s *Settler) writeEntries(ctx context.Context, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
-	changes := s.sortEntries(reported)
-	members := s.membersWith(changes)
-	defer s.branches.SkipAwaitParts()() // changeEntries itself waits for prepared parts, where that matters
-	var busy []*branch.Branch
+// writeOnShards changes the entries, on one shard after another in the order of the map: so two statements with the same values cannot deadlock.
+func (s *Settler) writeOnShards(ctx context.Context, changes entryChanges, many bool) (err error) {
+	var early map[topology.ShardID]*earlyWrite
+	if !many {
+		early = s.beginEarly(ctx, changes)
+	}
+	var sent []*entryWrite
+	members := sync.OnceValue(func() transaction.Members { return s.membersWith(changes) })
 	for _, shard := range slices.Sorted(maps.Keys(changes)) {
-		b, err := s.branches.Use(ctx, shard)
-		if err == nil {
-			err = s.changeEntries(b, changes[shard], members.Beside(s.client.ShardName(shard)))
+		list := changes[shard]
+		if w := early[shard]; w != nil {
+			if list, err = s.finishEarly(ctx, w); err != nil {
+				return err
+			} else if len(list) == 0 {
+				continue
+			}
+		}
+		w := &entryWrite{list: list, others: new(members()).Beside(s.client.ShardName(shard))}
+		if w.on, err = s.branches.Use(ctx, shard); err == nil {
+			err = s.changeEntries(w, false)
+		}
+		if err == nil && !many {
+			err = s.finishWrites(ctx, w)
+		} else {
+			sent = append(sent, w)
 		}
 		if err != nil {
 			return err
 		}
-		if !s.stmt.Extended || s.changes.commitFollows {
-			b.Sync()
-		}
-		if busy = append(busy, b); len(reported) > entriesAtOnce {
-			if err := b.Push(); err != nil {
-				return err
-			}
-			continue
-		}
-		if err := s.entriesWritten(busy, reported, reword); err != nil {
-			return err
-		}
-		busy = busy[:0]
 	}
-	return s.entriesWritten(busy, reported, reword)
+	return s.finishWrites(ctx, sent...)
 }
 
 // membersWith returns the shards on which the transaction may have locks once these changes are made.
-func (s *Settler) membersWith(changes map[topology.ShardID]entryChanges) (members transaction.Members) {
+func (s *Settler) membersWith(changes entryChanges) (members transaction.Members) {
 	for shard := range changes {
 		members.Add(s.client.ShardName(shard))
 	}
@@ -242,28 +134,54 @@ func (s *Settler) membersWith(changes map[topology.ShardID]entryChanges) (member
 	return members
 }
 
-// changeEntries sends a branch one call for all its changes. others are the groups of the transaction's other shards.
-func (s *Settler) changeEntries(b *branch.Branch, changes entryChanges, others transaction.Groups) error {
-	caller := s.branches.Caller()
+// entryWrite is a change of one shard's entries within the transaction.
+type entryWrite struct {
+	on     *branch.Branch
+	others transaction.Groups // of the transaction's other shards
+	list   []globalindex.EntryChange
+
+	tables []string // of list, in the order of the call
+	taken  []string // the tables to which the call has added nothing: see globalindex.Taken
+}
+
+// changeEntries sends one call for all changes of w. strict is globalindex.Change.Strict.
+func (s *Settler) changeEntries(w *entryWrite, strict bool) error {
+	type change struct {
+		gone, came rowbuf.Buffer
+		keys       router.Keys
+	}
+	changes, removes := make(map[string]*change), false
+	for _, e := range w.list {
+		c := changes[e.Entries]
+		if c == nil {
+			c = new(change)
+			changes[e.Entries] = c
+		}
+		if c.keys.Note(e.Hash()); e.Gone {
+			c.gone.AppendText(e.Entry)
+			removes = true
+		} else {
+			c.came.AppendText(e.Entry)
+		}
+	}
+	b, caller := w.on, s.branches.Caller()
 	var list []globalindex.Change
-	removes := false
-	for _, name := range slices.Sorted(maps.Keys(changes)) {
+	w.tables = slices.Sorted(maps.Keys(changes))
+	for _, name := range w.tables {
 		c := changes[name]
 		b.WritesEntries(c.keys, c.gone.Rows > 0 || !s.hasDrawnValues(name))
-		if caller.Secret != nil && c.unexamined { // after an error it is too late to ask
-			bind, err := (&wire.Bind{}).With(nil, nil, [][]byte{[]byte(name)}, lane.PlainResult)
-			if err != nil {
-				return err
-			}
-			b.Ask(s.cluster.Schema.Statement(globalindex.HidesKey), bind)
+		if caller.Secret != nil && c.came.Rows > 0 && (strict || s.tx.Own != nil || s.sweptTable(name) == nil) { // after an error it is too late to ask
+			b.Ask(s.cluster.Schema.Statement(globalindex.HidesKey), lane.BindTexts(name))
 		}
-		if c.recorded {
-			s.tx.NoteNamed(b)
-		}
-		removes = removes || c.gone.Rows > 0
-		list = append(list, globalindex.Change{Entries: name, Gone: c.gone.Arrays(1)[0], Came: c.came.Arrays(1)[0]})
+		list = append(list, globalindex.Change{Entries: name, Gone: c.gone.Arrays(1)[0], Came: c.came.Arrays(1)[0], Strict: strict})
 	}
-	return b.Call(caller.Change(list, s.tx.BeforeEntries(b, others, removes)...))
+	if err := b.Call(caller.Change(list, s.tx.BeforeEntries(b, w.others, removes)...)); err != nil {
+		return err
+	}
+	if !s.stmt.Extended || s.changes.commitFollows {
+		b.Sync()
+	}
+	return b.Push()
 }
 
 // hasDrawnValues reports whether entries are those of an index of the statement's tables whose values come from a default: see topology.Drawn.
@@ -273,26 +191,43 @@ func (s *Settler) hasDrawnValues(entries string) bool {
 	})
 }
 
-// entriesWritten waits for the answers to writeEntries.
-func (s *Settler) entriesWritten(branches []*branch.Branch, reported []globalindex.EntryChange, reword func(*wire.Error)) error {
-	for _, b := range branches {
-		err := b.Receive()
-		hidden := b.Rows // of globalindex.HidesKey
-		if last := len(hidden) - 1; err == nil && last >= 0 {
-			b.CheckAtCommit(hidden[last]...)
-			hidden = hidden[:last]
-		}
-		for _, row := range hidden {
-			s.open.hiddenKeys = branch.WithNames(s.open.hiddenKeys, row...)
-		}
-		if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeUniqueViolation && e.Schema == topology.IndexSchema {
-			return s.taken(e.Table, reported, (*wire.Error)(e), reword)
-		}
-		if err != nil {
+// finishWrites waits for the answers to changeEntries, and then sees to the values that have entries already.
+func (s *Settler) finishWrites(ctx context.Context, writes ...*entryWrite) error {
+	for _, w := range writes {
+		if err := s.receiveChange(w); err != nil {
 			return err
 		}
 	}
+	for _, w := range writes {
+		for _, name := range w.taken {
+			came := slices.DeleteFunc(slices.Clone(w.list), func(e globalindex.EntryChange) bool { return e.Gone || e.Entries != name })
+			if err := s.takeOver(ctx, &entryWrite{on: w.on, others: w.others, list: came}); err != nil {
+				return err
+			}
+		}
+	}
 	return nil
+}
+
+// receiveChange reads the answer to changeEntries.
+func (s *Settler) receiveChange(w *entryWrite) error {
+	err := w.on.Receive()
+	hidden := w.on.Rows // of globalindex.HidesKey
+	w.taken = nil
+	if last := len(hidden) - 1; err == nil && last >= 0 {
+		for i, result := range hidden[last] {
+			if result == globalindex.Taken {
+				w.taken = append(w.taken, w.tables[i])
+			} else {
+				w.on.CheckAtCommit(result)
+			}
+		}
+		hidden = hidden[:last]
+	}
+	for _, row := range hidden {
+		s.open.hiddenKeys = branch.WithNames(s.open.hiddenKeys, row...)
+	}
+	return err
 }
 
 // taken gives the error of a value that another row has: that of the row's own table. If ON CONFLICT is for that value, the

@@ -25,7 +25,7 @@ func (s *Locator) findChildren(ctx context.Context, wanted []router.Entry) (cert
 	schema, known := s.stmt.Snap.Schema, s.stmt.Entries.Known
 	keys := strings.TrimSuffix(wanted[0].Entries.Name, topology.HereSuffix)
 	locator, search := schema.ParentLocator(keys), childSearch{Locator: s, referrers: schema.Counted(keys)}
-	if s.parentsMissing() || locator == nil || search.referrers == nil { // rows of the transaction may still lack their parents
+	if s.constraints().LacksParents() || locator == nil || search.referrers == nil { // rows of the transaction may still lack their parents
 		return false, nil
 	}
 	if len(locator.Of) > 0 && !locator.Of[0].Triggers && (s.followsRows() || s.DoubtsEntries()) {

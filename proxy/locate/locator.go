@@ -29,19 +29,26 @@ type Locator struct {
 	fanout   *fanout.Sender
 	numbers  *sequence.Numbers
 
-	parentsMissing func() bool // rows of the transaction still wait for their parents
+	constraints func() Constraints
+	Locked      LockedRows
+}
 
-	Locked LockedRows
+// Constraints is what look-ups need of the part that writes entries and keys.
+type Constraints interface {
+	// LacksParents reports whether rows of the transaction still wait for their parents.
+	LacksParents() bool
+	// ConfirmFound follows a look-up. It may forget entries that have no row.
+	ConfirmFound(ctx context.Context, found []router.Entry) error
 }
 
 // New returns the Locator of a session.
 func New(
 	client *clients.Client, stmt *attempt.Statement, params *parameters.Parameters, reads *replicas.Reads, branches *branch.Set, sender *fanout.Sender,
-	numbers *sequence.Numbers, parentsMissing func() bool,
+	numbers *sequence.Numbers, constraints func() Constraints,
 ) *Locator {
 	return &Locator{
 		cluster: client.Cluster, client: client, stmt: stmt, params: params, reads: reads, branches: branches, tx: branches.Tx, fanout: sender,
-		numbers: numbers, parentsMissing: parentsMissing,
+		numbers: numbers, constraints: constraints,
 	}
 }
 

@@ -57,7 +57,9 @@ func (s *Locator) LookUp(ctx context.Context) (certain bool, err error) {
 	if certain && len(unhashed) > 0 {
 		certain, err = s.hashValues(ctx, unhashed)
 	} else if certain {
-		certain, err = s.find(ctx, wanted)
+		if certain, err = s.find(ctx, wanted); certain && len(e.Arbiters) > 0 {
+			err = s.constraints().ConfirmFound(ctx, wanted)
+		}
 		mayLack := func(w router.Entry) bool { return len(e.Known[w]) == 0 || w.Entries.RepeatsEntries() }
 		if certain && err == nil && finds && s.tx.Snapshots.Begun && slices.ContainsFunc(wanted, mayLack) {
 			err = s.branches.Cuts.ConfirmEntries()
@@ -138,14 +140,13 @@ func (s *Locator) hashValues(ctx context.Context, list []router.Values) (fit boo
 
 // find reads entries, and notes the shard keys of their rows. It returns false if it cannot be certain that all are there.
 func (s *Locator) find(ctx context.Context, wanted []router.Entry) (certain bool, err error) {
-	owner := func(e router.Entry) topology.ShardID { return s.stmt.Snap.Owner(topology.HashInt(e.Place)) }
+	owner := s.ownerOf
 	slices.SortFunc(wanted, func(a, b router.Entry) int {
 		return cmp.Or(cmp.Compare(owner(a), owner(b)), strings.Compare(a.Entries.Name, b.Entries.Name), cmp.Compare(a.Place, b.Place))
 	})
 	wanted = slices.Compact(wanted)
-	certain = true
-	for left := wanted; len(left) > 0 && certain && err == nil; {
-		n := 1
+	left, err := s.findShared(ctx, wanted)
+	for certain = true; len(left) > 0 && certain && err == nil; {
 		if left[0].Entries.HasCounterparts() {
 			of := left[0].Finder
 			other := func(e router.Entry) bool { return e.Finder != of }
@@ -153,9 +154,7 @@ func (s *Locator) find(ctx context.Context, wanted []router.Entry) (certain bool
 			left = slices.DeleteFunc(slices.Clone(left), func(e router.Entry) bool { return !other(e) })
 			continue
 		}
-		for n < len(left) && left[n].Entries == left[0].Entries && owner(left[n]) == owner(left[0]) {
-			n++
-		}
+		n := s.together(left)
 		// Entries make no crossing. So a shard that has joined since may refer to a row whose entry an earlier snapshot lacks.
 		earlier := s.tx.Snapshots.Joined && slices.ContainsFunc(s.branches.All, func(on *branch.Branch) bool { return on.Shard == owner(left[0]) && on.Begun })
 		err = s.branches.OnPrimary(ctx, owner(left[0]), func(on *branch.Branch, receive func() error) (err error) {
@@ -175,6 +174,32 @@ func (s *Locator) find(ctx context.Context, wanted []router.Entry) (certain bool
 		return false, err
 	}
 	return s.findParents(ctx, wanted)
+}
+
+// ownerOf returns the shard that stores an entry.
+func (s *Locator) ownerOf(e router.Entry) topology.ShardID {
+	return s.stmt.Snap.Owner(topology.HashInt(e.Place))
+}
+
+// together returns how many entries at the start of a list are in the same table on the same shard.
+func (s *Locator) together(list []router.Entry) int {
+	n := 1
+	for n < len(list) && list[n].Entries == list[0].Entries && s.ownerOf(list[n]) == s.ownerOf(list[0]) {
+		n++
+	}
+	return n
+}
+
+// placesOf returns the parameter of globalindex.Caller.Find.
+func placesOf(wanted []router.Entry) string {
+	places := make([]string, len(wanted))
+	for i, e := range wanted {
+		places[i] = strconv.FormatInt(e.Place, 10)
+	}
+	if len(places) == 1 {
+		return places[0]
+	}
+	return "{" + strings.Join(places, ",") + "}"
 }
 
 // findParents continues a look-up for child tables. The entry of a child row leads only to the entry of its parent.
@@ -235,15 +260,7 @@ var unsettled = &backend.Statement{SQL: globalindex.StillUnsettled}
 // readEntries reads entries of one table from their shard. It returns false if some are missing that may only not be
 // committed yet: the proxy that wrote them has died between the two phases of a commit.
 func (s *Locator) readEntries(b *branch.Branch, receive func() error, wanted []router.Entry) (certain bool, err error) {
-	entries, places := wanted[0].Entries, make([]string, len(wanted))
-	for i, e := range wanted {
-		places[i] = strconv.FormatInt(e.Place, 10)
-	}
-	parameter := places[0]
-	if len(places) > 1 {
-		parameter = "{" + strings.Join(places, ",") + "}"
-	}
-	known := s.stmt.Entries.Known
+	entries, parameter, known := wanted[0].Entries, placesOf(wanted), s.stmt.Entries.Known
 	// If an entry is missing, or a further row may have the value, the shard is first asked for prepared transactions. In the other order, a commit between the
 	// two questions would hide its entry from both.
 	for doubts := entries.RepeatsEntries(); ; doubts = true {

@@ -11,7 +11,7 @@ type Isolation uint8
 
 const (
 	ReadCommitted Isolation = iota
-	repeatableRead
+	RepeatableRead
 	Serializable
 )
 
@@ -25,7 +25,7 @@ func isolationOf(name string) Isolation {
 	case strings.EqualFold(first, "serializable"):
 		return Serializable
 	case strings.EqualFold(first, "repeatable"):
-		return repeatableRead
+		return RepeatableRead
 	}
 	return ReadCommitted
 }

@@ -65,7 +65,7 @@ func newSession(sessions *Sessions, client *clients.Client) *clientSession {
 	s.fanout = fanout.New(client, s.round, s.stmt, s.branches)
 	s.settings = settings.New(client, s.round, s.params, s.reads, s.branches, s.fanout)
 	s.numbers = new(sequence.For(s.sequences))
-	s.locate = locate.New(client, s.stmt, s.params, s.reads, s.branches, s.fanout, s.numbers, func() bool { return s.constraints.LacksParents() })
+	s.locate = locate.New(client, s.stmt, s.params, s.reads, s.branches, s.fanout, s.numbers, func() locate.Constraints { return s.constraints })
 	s.constraints = constraints.New(client, s.round, s.stmt, s.params, s.branches, s.fanout, s.settings, s.locate, s.runner.runDeferredText)
 	s.dispatch = dispatch.New(
 		client, s.round, s.stmt, s.params, s.quota, s.reads, s.branches, s.fanout, s.settings, s.numbers, s.locate, s.constraints, s.runner,

@@ -22,7 +22,7 @@ const (
 	reads.Now reads.failed reads.Asked reads.doubted reads.GoesOn reads.Blind reads.Common reads.timed reads.Usual reads.End
 	branches.observer branches.All branches.spare branches.held branches.orphaned branches.Clock.ofTransaction branches.Clock.ofStatement
 	branches.Temporaries.oids branches.Temporaries.passing branches.Temporaries.changed branches.Temporaries.before branches.Temporaries.unsure
-	fanout.merges settings.expected numbers.session numbers.locked numbers.drawn numbers.reusable locate.parentsMissing
+	fanout.merges settings.expected numbers.session numbers.locked numbers.drawn numbers.reusable locate.constraints
 	constraints.deferredStatement constraints.changes constraints.triggers constraints.rights constraints.mustReport constraints.reportsKeys
 	constraints.open dispatch.session copier.drawValues
 	names.binding names.doubted names.portals names.portal names.owed answers.notifications answers.senders

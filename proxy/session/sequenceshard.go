@@ -143,38 +143,15 @@ func (s *sequences) askOutsideTransaction(ctx context.Context, first *topology.S
 
 // DrawShared waits for the statement that the proxy's sessions share. The result is nil if that had no answer for this session.
 func (s *sequences) DrawShared(ctx context.Context, of router.Draw, n int) (*cluster.Drawn, error) {
-	canceled := s.client.BeginParking()
-	defer s.client.EndWait()
-	task := s.client.Waiter.Task
-	r := s.cluster.Numbers.Ask(s.drawer(of.Identity), of.Sequence, n, task)
-	defer context.AfterFunc(ctx, task.Wake)()
-	for task != nil && !isClosed(r.Done) && !isClosed(canceled) && ctx.Err() == nil {
-		task.Park()
-	}
-	select {
-	case <-r.Done:
-		var refused *wire.Error
-		if errors.As(r.Err, &refused) {
-			own := *refused // other sessions have the same one, and it may be reworded
-			return nil, &own
-		}
-		return r.Drawn, nil
-	case <-canceled:
+	r := s.cluster.Numbers.Ask(s.drawer(of.Identity), of.Sequence, n, s.client.Waiter.Task)
+	if err := s.client.ParkUntil(ctx, r.Done); err != nil {
 		s.cluster.Numbers.Withdraw(r)
-		return nil, &attempt.NoBackendError{Err: backend.ErrCanceled}
-	case <-ctx.Done():
-		s.cluster.Numbers.Withdraw(r)
-		return nil, &attempt.NoBackendError{Err: ctx.Err()}
+		return nil, &attempt.NoBackendError{Err: err}
 	}
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
+	if refused, ok := errors.AsType[*wire.Error](r.Err); ok {
+		return nil, new(*refused) // other sessions have the same one, and it may be reworded
 	}
+	return r.Drawn, nil
 }
 
 // drawer returns the role that draws for the session. For an identity column that is the service user, since PostgreSQL asks for no privilege on the

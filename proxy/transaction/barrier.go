@@ -29,6 +29,12 @@ type barrier struct {
 	lockWait time.Duration
 }
 
+// A statement with MeetBarrier in front and the condition NoBarrier commits before a barrier stands, or after its end, or does nothing.
+const (
+	MeetBarrier = "WITH barrier AS (DELETE FROM shardproxy.commits WHERE false) "
+	NoBarrier   = "NOT EXISTS (SELECT FROM pg_prepared_xact() p WHERE p.gid LIKE '%:barrier!%')"
+)
+
 // BusyError says that a commit over several shards has not ended in time for a restore point.
 type BusyError struct {
 	What     string

@@ -38,14 +38,8 @@ func NewGID(cluster, first string) string {
 // once.
 func GIDOn(gid, shard string) string { return gid + ":" + shard }
 
-// placePrefix begins a participant that a record names by the place of an entry: see ParticipantByPlace.
+// placePrefix begins a participant that a proxy of feature level 6 has named by an epoch and the place of an entry: #epoch:place.
 const placePrefix = "#"
-
-// ParticipantByPlace returns the text that stands before a place in a record. A shard that records a decision by itself does not know the names of the
-// others. So it names the places of the entries that they get by the map of this epoch.
-func ParticipantByPlace(epoch topology.Epoch) string {
-	return placePrefix + strconv.FormatUint(uint64(epoch), 10) + ":"
-}
 
 // participantIn returns the name of the shard that may still have a participant's part. A key range only moves after the parts on its shard have ended,
 // so that is the owner of the place in any later map. If snap cannot tell, the result is no shard of it.

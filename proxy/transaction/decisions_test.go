@@ -99,7 +99,7 @@ func TestForget(t *testing.T) {
 	c.Query(1, "BEGIN; INSERT INTO t VALUES (2, 'prepared'); PREPARE TRANSACTION 'waits by place:s2'")
 	for gid, epoch := range map[string]topology.Epoch{"over by place": c.Map.Epoch, "waits by place": c.Map.Epoch, "of a later map": c.Map.Epoch + 1} {
 		c.Query(0, fmt.Sprintf("INSERT INTO shardproxy.commits (gid, at, participants) VALUES ('%s', now() - interval '1 hour', '{%s%d}')",
-			gid, ParticipantByPlace(epoch), place))
+			gid, fmt.Sprintf("#%d:", epoch), place))
 	}
 	if err := c.decisions.forget(t.Context(), c.Map, &c.Map.Shards[0]); err != nil {
 		t.Fatal(err)

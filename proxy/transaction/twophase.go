@@ -57,9 +57,8 @@ type TwoPhase struct {
 	// Lockers are shards on which the transaction has written nothing, but may have locks. The caller commits there after Finish.
 	Lockers []string
 
-	// Earlier statements may have done some of the work.
-	Recorded bool              // the Decider has inserted the decision record
-	Held     map[string]Groups // by shard: the groups for which its part has run HoldPartCondition
+	// Held has, by shard, the groups for which an earlier statement has run HoldPartCondition.
+	Held map[string]Groups
 
 	// Streamed gives each part a marker, by which a stream of changes puts the parts together again. Epoch is that of a map with all their shards.
 	Streamed bool
@@ -137,12 +136,7 @@ func (t *TwoPhase) record(others []Lane) error {
 		hold = holdSenderSQL
 	}
 	sql := hold + t.markerSQL(marker.Decides, shards...)
-	var calls []string
-	if !t.Recorded {
-		calls = append(calls, t.Secret.DecisionSQL(t.GID, shards))
-	} else if t.Counted {
-		calls = append(calls, "SELECT 0")
-	}
+	calls := []string{t.Secret.DecisionSQL(t.GID, shards)}
 	if t.Counted {
 		passed, err := t.passCommitGates()
 		if err != nil {
@@ -153,10 +147,7 @@ func (t *TwoPhase) record(others []Lane) error {
 		}
 		calls = append(calls, t.countOn(t.Decider.Shard()))
 	}
-	sql += strings.Join(calls, ", ")
-	if sql != "" {
-		t.Decider.Send(sql)
-	}
+	t.Decider.Send(sql + strings.Join(calls, ", "))
 	return nil
 }
 

@@ -10,8 +10,7 @@ CREATE OR REPLACE VIEW shardproxy.role_key WITH (security_barrier) AS
 	FROM shardproxy.secret LIMIT 1;
 GRANT SELECT ON shardproxy.role_key TO PUBLIC;
 
--- demand_proof fails unless a proxy has made proof for this action with these arguments: see Secret.Prove. It also takes a proof that holds in this transaction
--- only, as shardproxy_index.prove_told makes them.
+-- demand_proof fails unless a proxy has made proof for this action with these arguments: see Secret.Prove.
 CREATE OR REPLACE FUNCTION shardproxy.demand_proof(proof bytea, action text, first text, second text) RETURNS void
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -23,7 +22,7 @@ BEGIN
 		RAISE EXCEPTION USING ERRCODE = '40001', MESSAGE = 'the transaction has begun before the shard was upgraded', HINT = 'Run the transaction again.';
 	END IF;
 	-- Hashes are compared, so that the time of the comparison tells nothing.
-	IF (sha256(proof) = sha256(wanted) OR sha256(proof) = sha256(sha256(wanted || timestamptz_send(now()) || int4send(pg_backend_pid())))) IS NOT TRUE THEN
+	IF (sha256(proof) = sha256(wanted)) IS NOT TRUE THEN
 		RAISE EXCEPTION USING ERRCODE = '42501', MESSAGE = 'permission denied: only shardproxy calls this function',
 			HINT = 'If a proxy has called it, the shards have different secrets: run shardctl unique build.';
 	END IF;
@@ -60,14 +59,6 @@ BEGIN
 	PERFORM shardproxy.pass_barrier() FROM pg_prepared_xact() p WHERE p.gid LIKE '%:barrier!%';
 END $$;
 
--- decide_ahead is decide for a proxy that did not know the participants when it made the proof: see shardproxy_index.report_changes.
-CREATE OR REPLACE FUNCTION shardproxy.decide_ahead(gid text, participants text[], proof bytea) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-	PERFORM shardproxy.demand_proof(proof, 'decide ahead', gid, '');
-	INSERT INTO shardproxy.commits (gid, participants) VALUES ($1, $2);
-	PERFORM shardproxy.pass_barrier() FROM pg_prepared_xact() p WHERE p.gid LIKE '%:barrier!%';
-END $$;
-
 -- record_former adds rows to stream_tables (package changes/slots). They come as JSON in hexadecimal digits, which mean the same in every encoding.
 CREATE OR REPLACE FUNCTION shardproxy.record_former(tables text, proof bytea) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -76,4 +67,4 @@ BEGIN
 	SELECT * FROM jsonb_to_recordset(convert_from(decode(tables, 'hex'), 'UTF8')::jsonb) AS t(schema_name text, table_name text, first_only boolean, until jsonb);
 END $$;
 
-GRANT EXECUTE ON FUNCTION shardproxy.demand_proof, shardproxy.decide, shardproxy.decide_ahead, shardproxy.record_former TO PUBLIC
+GRANT EXECUTE ON FUNCTION shardproxy.demand_proof, shardproxy.decide, shardproxy.record_former TO PUBLIC

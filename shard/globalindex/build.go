@@ -226,7 +226,7 @@ func (b *Builder) renewOutdated(ctx context.Context, schema *topology.Schema, wa
 			err = b.everywhere(ctx, x.Rearm())
 		}
 		if err == nil {
-			err = b.sweep(ctx, &r)
+			err = b.sweep(ctx, schema, &r)
 		}
 		if err == nil && !isPart(x) {
 			err = b.fill(ctx, &r)

@@ -26,7 +26,11 @@ type Call struct {
 type Change struct {
 	Entries    string
 	Gone, Came []byte
+	Strict     bool // it fails with 23505 where it has given Taken before
 }
+
+// Taken is the result of a Change that has only removed entries, because one of the new values has an entry already.
+const Taken = "shardproxy:taken"
 
 // Change returns the call that changes entries, table by table. The call has one column for each table, with the table's name if its constraint is DEFERRABLE:
 // see Defer. The shard first evaluates the conditions in before, which must be true.
@@ -38,6 +42,9 @@ func (c Caller) Change(changes []Change, before ...string) Call {
 		arguments, params := readEntries(parameter(1), c.Foreign)+", "+readEntries(parameter(2), c.Foreign), [][]byte{change.Gone, change.Came}
 		if c.Secret != nil {
 			arguments, params = arguments+", "+parameter(3)+"::pg_catalog.bytea", c.provenChange(change.Entries, change.Gone, change.Came)
+		}
+		if change.Strict {
+			arguments += ", true"
 		}
 		calls[i], call.Params = Function(change.Entries)+"("+arguments+")", append(call.Params, params...)
 	}

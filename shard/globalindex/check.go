@@ -20,11 +20,12 @@ type Difference struct {
 	Rows    int64 // that were read
 	Missing int64 // rows that have no entry
 	Orphans int64 // entries that have no row
+	Swept   bool  // such entries do no harm: see Index.IsSwept
 	Err     error // why they could not be compared
 }
 
-// Differs reports whether Mend has something to do.
-func (d *Difference) Differs() bool { return d.Missing+d.Orphans > 0 }
+// Differs reports whether the index gives wrong answers until Mend.
+func (d *Difference) Differs() bool { return d.Missing > 0 || d.Orphans > 0 && !d.Swept }
 
 func (d *Difference) String() string {
 	return fmt.Sprintf("%d rows have no entry, %d entries have no row", d.Missing, d.Orphans)
@@ -42,7 +43,7 @@ func (b *Builder) Check(ctx context.Context) (list []Difference, err error) {
 	}
 	for _, x := range All(schema) {
 		if schema.Entries(x.Table, x.Unique) != nil {
-			d := Difference{Index: x}
+			d := Difference{Index: x, Swept: x.IsSwept(schema)}
 			d.Err = b.check(ctx, &d)
 			list = append(list, d)
 		}

@@ -21,6 +21,9 @@ var installSQL string
 //go:embed report.sql
 var reportSQL string
 
+//go:embed sweep.sql
+var sweepSQL string
+
 //go:embed assume.sql
 var assumeSQL string
 
@@ -31,8 +34,9 @@ var rightsSQL string
 const equalitySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.other_equality(i pg_catalog.pg_index, a pg_catalog.pg_attribute) RETURNS boolean
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN RETURN ` + inspect.OtherEqualitySQL + `; END $$`
 
-// historySQL installs fence.HistorySQL as a function, for shardproxy_index.report_changes.
-const historySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.server_history() RETURNS text LANGUAGE sql AS $$ SELECT ` + fence.HistorySQL + ` $$`
+// historySQL installs fence.HistorySQL as a function, which keeps its plan: see Caller.Report.
+const historySQL = `CREATE OR REPLACE FUNCTION shardproxy_index.server_history() RETURNS text LANGUAGE plpgsql
+	AS $$ BEGIN RETURN ` + fence.HistorySQL + `; END $$`
 
 //go:embed introspect.sql
 var introspectSQL string
@@ -46,7 +50,7 @@ const installLock = "SELECT pg_catalog.pg_advisory_xact_lock(8314042154131417448
 // FunctionsSQL gives a shard with a fence all functions that proxies call. It changes no table of users.
 func FunctionsSQL() string {
 	return strings.Join([]string{
-		fence.FunctionsSQL(), installSQL, equalitySQL, historySQL, reportSQL, givenSQL, referencesSQL,
+		fence.FunctionsSQL(), installSQL, sweepSQL, equalitySQL, historySQL, reportSQL, givenSQL, referencesSQL,
 		counterpartsSQL, childFenceSQL, assumeSQL, policyValueSQL, rightsSQL,
 	}, ";\n")
 }
@@ -88,6 +92,16 @@ func All(schema *topology.Schema) (list []Index) {
 	}
 	slices.SortFunc(list, func(a, b Index) int { return cmp.Compare(a.Entries(), b.Entries()) })
 	return list
+}
+
+// ByEntries returns the index whose table of entries has a name, or nil.
+func ByEntries(schema *topology.Schema, name string) *Index {
+	for _, x := range All(schema) {
+		if x.Entries() == name {
+			return &x
+		}
+	}
+	return nil
 }
 
 // Lacking returns the indexes of All whose entries are missing or incomplete.
@@ -300,8 +314,8 @@ func Function(entries string) string {
 	return topology.IndexSchema + "." + topology.Identifier(entries)
 }
 
-// Taken returns the query that gives a row if an entry has this hash of its values.
-func Taken(entries string, place int64) string {
+// HasEntry returns the query that gives a row if an entry has this hash of its values.
+func HasEntry(entries string, place int64) string {
 	return fmt.Sprintf("SELECT 1 FROM %s WHERE %s = '%d'::pg_catalog.int8 LIMIT 1", Function(entries), topology.EntryPlace, place)
 }
 

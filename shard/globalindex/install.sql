@@ -43,6 +43,8 @@ DECLARE
 	table_owner regrole := (SELECT c.relowner FROM pg_class c WHERE c.oid = source);
 	given text;   -- their values in a row of the table
 	same text;    -- the condition that a row has the values of an entry: the index finds it
+	equal text;   -- the condition that the entry e has these values
+	heading text := word; -- the name under which triggers report entries
 	hashed text;  -- those of them that all shards hash alike: enums and some others are numbers of the server's own
 	settings text := '';
 	place text;
@@ -77,8 +79,10 @@ BEGIN
 	       coalesce(string_agg(concat(v.expression, '::' || q.text_type, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY a.attnum) FILTER (WHERE y.alike AND q.class IS NULL), ''),
 	       string_agg(format(CASE WHEN distinct_nulls THEN '%1$s %2$s %3$s' ELSE '(%1$s %2$s %3$s OR %1$s IS NULL AND %3$s IS NULL)' END,
 	           concat(v.expression, b.type, '::' || q.text_type, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), q.equals, format('(shardproxy_given).%I%s', v.def, coalesce('::' || q.text_type, b.type))), ' AND '),
+	       string_agg(format(CASE WHEN distinct_nulls THEN 'e.%1$I%2$s %3$s (shardproxy_given).%1$I%2$s'
+	           ELSE '(e.%1$I%2$s %3$s (shardproxy_given).%1$I%2$s OR num_nulls(e.%1$I, (shardproxy_given).%1$I) = 2)' END, v.def, coalesce('::' || q.text_type, b.type), q.equals), ' AND '),
 	       max(CASE WHEN y.worded THEN ' SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3' ELSE '' END)
-	INTO columns, called, classed, given, hashed, same, settings
+	INTO columns, called, classed, given, hashed, same, equal, settings
 	FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typlen = -1, -- OFFSET: compute each once
 	     LATERAL (SELECT concat(t.typoutput, ' ', e.typoutput), greatest(t.oid, e.oid) >= 16384 OFFSET 0) AS o(put, own),
 	     LATERAL (SELECT plain OR o.put !~ '[[:<:]](enum_|reg[a-z]+|cash_)out[[:>:]]' AND NOT (o.own AND o.put ~ '[[:<:]](record|range|multirange)_out[[:>:]]'),
@@ -105,6 +109,7 @@ BEGIN
 		called := called || ', shardproxy_row';
 		given := given || ', ' || which;
 		same := same || format(' AND %s = (shardproxy_given).shardproxy_row', which);
+		equal := equal || ' AND e.shardproxy_row = (shardproxy_given).shardproxy_row';
 		settings := ' SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET timezone = UTC SET bytea_output = hex';
 	END IF;
 	IF (SELECT relkind FROM pg_class WHERE oid = to_regclass(name)) = 'i' THEN -- the table of keys "feeds" has an index "feeds_pkey", as feeds has
@@ -179,7 +184,17 @@ BEGIN
 	RETURN %2$L;
 END $b$, name, CASE WHEN late IS NOT NULL THEN entries END));
 
-	PERFORM shardproxy_index.define(name || '(text[], text[], bytea) RETURNS text' || definer, format($b$
+	IF late IS NULL THEN
+		PERFORM shardproxy_index.make_sweep(entries, source, format('ONLY %s%s AND %s AND %I IS NOT DISTINCT FROM shardproxy_given.shardproxy_key', source, rest, same, key),
+			equal, ' SET search_path = ' || path || settings);
+		-- An entry without a row would fail a new CHECK of a domain. And the owner could not look for a row that row level security hides.
+		IF NOT EXISTS (SELECT FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_type e ON e.oid = t.typelem
+			WHERE a.attrelid = name::regclass AND a.attnum > 0 AND t.oid >= 16384 AND (t.typtype NOT IN ('b', 'e') OR e.typtype NOT IN ('b', 'e'))) THEN
+			heading := format('CASE WHEN NOT row_security_active(TG_RELID) AND shardproxy_index.hold(array_agg(%s)) THEN %L ELSE %s END',
+				shardproxy_index.entry_lock(entries, 'shardproxy_entry'), 'shardproxy:held:' || entries, word);
+		END IF;
+	END IF;
+	PERFORM shardproxy_index.define(format('%s(text[], text[], bytea%s) RETURNS text', name, CASE WHEN late IS NULL THEN ', boolean' END) || definer, format($b$
 BEGIN
 	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
 	RETURN %1$s($1, $2);
@@ -222,18 +237,18 @@ BEGIN
 		PERFORM %1$s(NULL::text[], NULL::text[]);
 	ELSIF TG_LEVEL = 'ROW' THEN
 		IF TG_OP <> 'INSERT' THEN
-			PERFORM shardproxy_index.tell(%2$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s (SELECT (OLD).*) AS r%4$s) AS shardproxy_entry;
+			PERFORM shardproxy_index.tell(%8$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s (SELECT (OLD).*) AS r%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 		END IF;
 		IF TG_OP <> 'DELETE' THEN
-			PERFORM shardproxy_index.tell(%2$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s (SELECT (NEW).*) AS r%4$s) AS shardproxy_entry;
+			PERFORM shardproxy_index.tell(%8$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s (SELECT (NEW).*) AS r%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 		END IF;
 	ELSIF TG_OP = 'INSERT' THEN
-		PERFORM shardproxy_index.tell(%2$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s came%4$s) AS shardproxy_entry;
+		PERFORM shardproxy_index.tell(%8$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s came%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 	ELSE
-		PERFORM shardproxy_index.tell(%2$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s gone%4$s) AS shardproxy_entry;
+		PERFORM shardproxy_index.tell(%8$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s gone%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 	END IF;
 	RETURN NULL;
-END $b$, name, word, row, rest, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned));
+END $b$, name, word, row, rest, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned, heading));
 	-- While key ranges move, ON CONFLICT could take the copy of a row that counts on another shard for a row. This trigger leaves the new row out instead, and tells its
 	-- entry. It also tells those of new rows that meet nothing. It is the last one BEFORE INSERT, as others may change the row. The setting has the indexes in which the
 	-- statement looks for rows.

@@ -1,6 +1,7 @@
 package globalindex
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -8,6 +9,7 @@ import (
 
 	"shardproxy/internal/sleep"
 	"shardproxy/router/shardkey"
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/inspect"
 )
@@ -38,7 +40,7 @@ func (b *Builder) mend(ctx context.Context) (results []Result, err error) {
 			continue
 		}
 		r := Result{Index: x, Mended: true}
-		if r.Err = b.sweep(ctx, &r); r.Err == nil {
+		if r.Err = b.sweep(ctx, schema, &r); r.Err == nil {
 			r.Err = b.fill(ctx, &r)
 		}
 		results = append(results, r)
@@ -59,7 +61,10 @@ const wordingSettings = "SET LOCAL datestyle = ISO; SET LOCAL intervalstyle = po
 var ownedEntry = "shardproxy.owns(" + topology.KeyInt.HashSQL(topology.EntryPlace) + ")"
 
 // sweep removes the entries that have no row.
-func (b *Builder) sweep(ctx context.Context, r *Result) error {
+func (b *Builder) sweep(ctx context.Context, schema *topology.Schema, r *Result) error {
+	if r.IsSwept(schema) {
+		return b.sweepBesideWriters(ctx, schema, r)
+	}
 	return b.eachOrphan(ctx, &r.Index, "true", func(shard string, lost []string) error {
 		r.Removed += int64(len(lost))
 		return b.OnShard(ctx, shard, func(query inspect.Query) error {
@@ -67,6 +72,32 @@ func (b *Builder) sweep(ctx context.Context, r *Result) error {
 				b.Map().Stamp(), Function(r.Entries()), array(lost)))
 			return err
 		})
+	})
+}
+
+// sweepBesideWriters is sweep for an index whose entries may come before their rows.
+func (b *Builder) sweepBesideWriters(ctx context.Context, schema *topology.Schema, r *Result) error {
+	s := Sweep{Index: r.Index}
+	err := b.OnShard(ctx, b.Map().Shards[0].Name, func(query inspect.Query) (err error) {
+		s.Secret, _, err = fence.ReadSecret(ctx, query)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	s.Ask = func(ctx context.Context, shard topology.ShardID, call Call) (rows [][]string, err error) {
+		err = ErrSkipped // if the shard has left the cluster
+		failed := b.OnShard(ctx, s.Snap.Shards[shard].Name, func(query inspect.Query) error {
+			rows, err = query(ctx, fmt.Sprintf("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET shardproxy.epoch = %d; %s", s.Snap.Stamp(), call.Inline()))
+			return nil
+		})
+		return rows, cmp.Or(failed, err)
+	}
+	return b.eachOrphan(ctx, &r.Index, "true", func(_ string, lost []string) error {
+		s.Snap = b.Map().WithSchema(schema)
+		removed, _, err := s.Run(ctx, lost)
+		r.Removed += int64(removed)
+		return err
 	})
 }
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,60 +14,36 @@ import (
 // reportedSQL fetches a shard's report: the text for ReadReport, and whether more follows.
 const reportedSQL = "SELECT told, more FROM shardproxy_index.told()"
 
-// ReportRequest says what a shard is to do beside its report. For a long report it only checks the keys.
-type ReportRequest struct {
-	ChecksKeys bool // it runs CheckKeys(false)
-	WritesOwn  bool // it may change the entries itself, if all of them belong on this shard
-
-	// If the report has only entries, and one belongs on another shard, the shard records the decision of the commit GID; "": it does not. It names
-	// each participant by Participant and the place of an entry.
-	GID, Participant string
-}
-
-// Report returns the call that fetches a shard's report. ParseReport reads its row. With Foreign the text comes in hexadecimal digits.
-func (c Caller) Report(r ReportRequest) Call {
-	columns := "*"
+// Report returns the query that fetches a shard's report. ParseReport reads its row. With Foreign the text comes in hexadecimal digits.
+// With checksKeys the query also does the work of CheckKeys(false).
+func (c Caller) Report(checksKeys bool) string {
+	text, check := "told", ""
 	if c.Foreign {
-		columns = "pg_catalog.encode(pg_catalog.convert_to(told, pg_catalog.getdatabaseencoding()), 'hex'), more, hides, done, xid, history"
+		text = "pg_catalog.encode(pg_catalog.convert_to(told, pg_catalog.getdatabaseencoding()), 'hex')"
 	}
-	var proof []byte
-	if r.GID != "" {
-		proof = c.Secret.Prove("decide ahead", []byte(r.GID), nil)
+	if checksKeys {
+		check = ", shardproxy_index.check_keys(false)"
 	}
-	return Call{
-		fmt.Sprintf("SELECT %s FROM shardproxy_index.report_changes(%t, %t, $1::pg_catalog.text, $2::pg_catalog.text, $3::pg_catalog.bytea)",
-			columns, r.ChecksKeys, r.WritesOwn),
-		[][]byte{[]byte(r.GID), []byte(r.Participant), proof},
-	}
+	const xid = "pg_catalog.pg_current_xact_id_if_assigned()"
+	return "SELECT " + text + ", more, " + xid + ", CASE WHEN " + xid + " IS NOT NULL THEN shardproxy_index.server_history() END" + check +
+		" FROM shardproxy_index.told()"
 }
 
 // Report is the answer to Caller.Report.
 type Report struct {
 	Changes []EntryChange
 	More    bool // another part follows
-	Hides   bool // errors must not show the values of the entries that have come
-	Late    bool // the shard has written entries of a DEFERRABLE constraint: see Defer
-	Decided bool // it has recorded the decision
 
 	XID, History string // of the transaction; "" if it has no id
 }
 
 // ParseReport reads the row of Caller.Report.
-func ParseReport(row []string, foreign bool) (r Report, err error) {
-	if len(row) != 6 {
-		return r, errReport
+func ParseReport(row []string, foreign bool) (Report, error) {
+	if len(row) < 4 {
+		return Report{}, errReport
 	}
-	r.More = row[1] == "t"
-	if r.Changes, err = ReadReport(nil, []byte(row[0]), foreign); err != nil {
-		return r, err
-	}
-	hides, done := row[2], row[3]
-	r.Hides, r.Late, r.Decided, r.XID, r.History = hides == "t", done == "written late", done == "decided", row[4], row[5]
-	for i := range r.Changes {
-		e := &r.Changes[i]
-		e.Examined, e.Written, e.Recorded = hides != "", strings.HasPrefix(done, "written"), r.Decided
-	}
-	return r, nil
+	changes, err := ReadReport(nil, []byte(row[0]), foreign)
+	return Report{Changes: changes, More: row[1] == "t", XID: row[2], History: row[3]}, err
 }
 
 // EntryChange is an entry that must be added or removed.
@@ -78,14 +53,20 @@ type EntryChange struct {
 	Gone    bool
 	From    topology.ShardID // the shard that has reported it
 	Entry   []byte           // its text: the place, the shard key of the row, and the values
-
-	Examined bool // Report.Hides has answered HidesKey for its table
-	Written  bool // the shard From has made the change itself
-	Recorded bool // the record of the decision names its place
+	Held    bool             // the transaction holds the entry's lock on the shard From: see Sweep
 }
 
 // Hash returns the key hash whose owner stores the entry.
 func (c *EntryChange) Hash() topology.KeyHash { return topology.HashInt(c.Place) }
+
+// Text returns Entry in the encoding of the database. foreign is as for ReadReport.
+func (c *EntryChange) Text(foreign bool) string {
+	if !foreign {
+		return string(c.Entry)
+	}
+	text, _ := hex.AppendDecode(nil, c.Entry) // ReadReport has encoded it
+	return string(text)
+}
 
 // Key is the shard key of the entry's row, and whether that is NULL.
 func (c *EntryChange) Key() (key string, null bool) {
@@ -122,6 +103,7 @@ func ReadReport(list []EntryChange, report []byte, foreign bool) ([]EntryChange,
 				return nil, errReport
 			}
 			of.Gone, of.Entries = report[0] == '-', strings.ReplaceAll(string(report[2:end-1]), `""`, `"`)
+			of.Entries, of.Held = strings.CutPrefix(of.Entries, "shardproxy:held:")
 			event, _ := CutKeyEvent(of.Entries) // entries of CopyMet and NoneMet also begin with their place
 			placed = event == "" && !strings.HasPrefix(of.Entries, topology.DeferredPrefix)
 			report = report[end:]

@@ -58,7 +58,7 @@ BEGIN
 		EXIT WHEN told !~ ('^[+-]' || quoted || '(?:[(](?:[^")]|"[^"]*")*[)])*$');
 		IF starts_with(concat(role, told), known || '(') IS NOT TRUE THEN
 			head := substring(left(told, 1000) FROM '^(.' || quoted || ')[(]');
-			ours := regexp_replace(substr(head, 2), '^"shardproxy:(want|gone|was|now|copy|none):', '"');
+			ours := regexp_replace(substr(head, 2), '^"shardproxy:(want|gone|was|now|copy|none|held):', '"');
 			IF starts_with(head, '+"shardproxy:want:') THEN -- who may want a key may want its counterpart
 				ours := regexp_replace(ours, '/here"$', '"');
 			END IF;
@@ -109,75 +109,4 @@ BEGIN
 	END IF;
 END $$;
 
--- prove_told gives the proof by which this transaction may make a change of entries itself. told is the first addition of tell, and must have its seal.
-CREATE OR REPLACE FUNCTION shardproxy_index.prove_told(told text) RETURNS bytea LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-	secret bytea := (SELECT value FROM shardproxy.secret);
-	encoding name := getdatabaseencoding();
-	head text := substring(told FROM '^[+-]"(?:[^"]|"")*"');
-	action text := 'change ' || replace(left(substr(head, 3), -1), '""', '"');
-	list bytea := sha256(convert_to(substr(told, length(head) + 1), encoding));
-BEGIN
-	PERFORM shardproxy_index.check_seals(coalesce(told, '?'), split_part(current_setting('shardproxy.seals_1', true), ' ', 1), secret);
-	RETURN sha256(sha256(secret || sha256(convert_to(action, encoding)) || CASE WHEN starts_with(told, '-') THEN list || sha256('') ELSE sha256('') || list END)
-		|| timestamptz_send(now()) || int4send(pg_backend_pid()));
-END $$;
-
--- report_changes is told, and all else for which the proxy would need further statements. It has the rights of the client. See ReportRequest and Report.
-CREATE OR REPLACE FUNCTION shardproxy_index.report_changes(checks_keys boolean, writes_own boolean, gid text, participant text, proof bytea,
-	OUT told text, OUT more boolean, OUT hides boolean, OUT done text, OUT xid text, OUT history text) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-	report record := shardproxy_index.told();
-	rest text;
-	token text;
-	entries text; -- the table that the last head names; NULL for other events
-	heads int := 0;
-	hidden boolean := false;
-	shown boolean := false;
-	place bigint;
-	events boolean := false; -- something else than entries was told: further shards may take part
-	away boolean := false; -- an entry belongs on another shard
-	list text[];
-	participants text[];
-BEGIN
-	told := report.told;
-	more := report.more;
-	IF checks_keys THEN
-		PERFORM shardproxy_index.check_keys(false);
-	END IF;
-	IF octet_length(told) <= 2000 AND NOT more THEN -- for more entries a few statements do not count, and this loop would
-		rest := told;
-		WHILE rest <> '' LOOP
-			token := substring(rest FROM '^(?:[+-]"(?:[^"]|"")*"|[(](?:[^")]|"[^"]*")*[)])');
-			rest := substr(rest, length(token) + 1);
-			IF NOT starts_with(token, '(') THEN
-				heads := heads + 1;
-				entries := CASE WHEN NOT starts_with(substr(token, 3), 'shardproxy:') THEN replace(left(substr(token, 3), -1), '""', '"') END;
-				events := events OR entries IS NULL;
-				IF entries IS NOT NULL AND starts_with(token, '+') THEN
-					hides := shardproxy_index.hides_key(entries);
-					hidden := hidden OR hides;
-					shown := shown OR NOT hides;
-				END IF;
-			ELSIF entries IS NOT NULL THEN
-				place := split_part(substr(token, 2), ',', 1)::bigint;
-				away := away OR NOT shardproxy.owns(hashint8extended(place, 8816678312871386365));
-				list := list || token;
-				participants := participants || concat(participant, place);
-			END IF;
-		END LOOP;
-		hides := CASE WHEN NOT (hidden AND shown) THEN hidden END;
-		IF away AND NOT events AND gid <> '' THEN
-			PERFORM shardproxy.decide_ahead(gid, participants, proof);
-			done := 'decided';
-		ELSIF writes_own AND NOT away AND NOT hidden AND heads = 1 AND entries IS NOT NULL THEN -- all of them come, or all are gone: their order does not matter
-			EXECUTE format('SELECT shardproxy_index.%I($1, $2, $3)', entries) INTO done
-			USING CASE WHEN starts_with(told, '-') THEN list ELSE '{}' END, CASE WHEN starts_with(told, '+') THEN list ELSE '{}' END, shardproxy_index.prove_told(told);
-			done := CASE WHEN done IS NULL THEN 'written' ELSE 'written late' END;
-		END IF;
-	END IF;
-	xid := pg_current_xact_id_if_assigned()::text;
-	IF xid IS NOT NULL AND done IS DISTINCT FROM 'decided' THEN
-		history := shardproxy_index.server_history();
-	END IF;
-END $$
+DROP FUNCTION IF EXISTS shardproxy_index.prove_told(text), shardproxy_index.report_changes(boolean, boolean, text, text, bytea), shardproxy.decide_ahead(text, text[], bytea)

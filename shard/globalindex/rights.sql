@@ -17,11 +17,11 @@ BEGIN
 	RETURN QUERY SELECT 'FUNCTION', p.oid::regprocedure::text, p.proowner, coalesce(p.proacl, acldefault('f', p.proowner)), CASE WHEN a.types ~ 'bytea|boolean|integer[[]' THEN 'EXECUTE' END
 	FROM pg_proc p, oidvectortypes(p.proargtypes) AS a(types) WHERE p.proname = ANY (names::name[]) AND p.pronamespace = 'shardproxy_index'::regnamespace
 	AND a.types IN ('', 'text[]', 'text[], text[]', 'refcursor', 'boolean', 'text, bytea', 'text[], bytea', 'text[], text[], bytea', 'text[], text[], bytea, boolean',
-			'text', 'text, boolean', 'text, integer, bigint', 'text[], integer[]', 'bigint[], integer[]', 'uuid[], integer[]');
+			'text, text', 'text, text, bytea', 'text', 'text, boolean', 'text, integer, bigint', 'text[], integer[]', 'bigint[], integer[]', 'uuid[], integer[]');
 END $$;
 
 -- set_rights gives these objects their rights. Once the secret is required, it takes away all others, also those of ALTER DEFAULT PRIVILEGES. The service user reads
--- all tables.
+-- all tables, and adds entries.
 CREATE OR REPLACE FUNCTION shardproxy_index.set_rights(names text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	service oid := (SELECT nspowner FROM pg_namespace WHERE nspname = 'shardproxy_index');
@@ -29,13 +29,13 @@ DECLARE
 	command text;
 BEGIN
 	FOR command IN WITH objects AS MATERIALIZED (
-			SELECT o.*, w.holder, w.privilege, (SELECT string_agg(DISTINCT CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END, ', ') FROM aclexplode(o.rights) g
-				WHERE required AND g.grantee <> o.owner AND (g.grantee, g.privilege_type) IS DISTINCT FROM (w.holder, w.privilege)) AS others
-			FROM shardproxy_index.objects_of(names) o, LATERAL (SELECT CASE WHEN o.public IS NULL THEN service ELSE 0 END, coalesce(o.public, CASE o.kind WHEN 'TABLE' THEN 'SELECT' END)) w(holder, privilege))
+			SELECT o.*, w.holder, w.privileges, (SELECT string_agg(DISTINCT CASE g.grantee WHEN 0 THEN 'PUBLIC' ELSE g.grantee::regrole::text END, ', ') FROM aclexplode(o.rights) g
+				WHERE required AND g.grantee <> o.owner AND (g.grantee = w.holder AND g.privilege_type = ANY (w.privileges)) IS NOT TRUE) AS others
+			FROM shardproxy_index.objects_of(names) o, LATERAL (SELECT CASE WHEN o.public IS NULL THEN service ELSE 0 END, string_to_array(coalesce(o.public, CASE o.kind WHEN 'TABLE' THEN 'SELECT,INSERT' END), ',')) w(holder, privileges))
 		SELECT c.sql FROM (
 			SELECT 1, format('REVOKE ALL ON %s %s FROM %s CASCADE', kind, string_agg(object, ', '), others) FROM objects WHERE others IS NOT NULL GROUP BY kind, others
-			UNION ALL SELECT 2, format('GRANT %s ON %s %s TO %s', privilege, kind, object, CASE holder WHEN 0 THEN 'PUBLIC' ELSE holder::regrole::text END) FROM objects
-			WHERE CASE WHEN privilege IS NOT NULL AND holder <> owner THEN others IS NOT NULL OR NOT rights @> makeaclitem(holder, owner, privilege, false) END
+			UNION ALL SELECT 2, format('GRANT %s ON %s %s TO %s', privilege, kind, object, CASE holder WHEN 0 THEN 'PUBLIC' ELSE holder::regrole::text END) FROM objects, unnest(privileges) privilege
+			WHERE CASE WHEN holder <> owner THEN others IS NOT NULL OR NOT rights @> makeaclitem(holder, owner, privilege, false) END
 		) c(step, sql) ORDER BY c.step
 	LOOP
 		EXECUTE command;

@@ -1,0 +1,94 @@
+package entries
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"shardproxy/proxy/backend"
+	"shardproxy/proxy/transaction"
+	"shardproxy/shard/fence"
+	"shardproxy/shard/globalindex"
+	"shardproxy/topology"
+)
+
+// Table has the statements for the complete entries of one index.
+type Table struct {
+	globalindex.Index
+	Name   string
+	Parent string      // of a child table: the name of the entries that lead to its parents
+	Missed atomic.Bool // the last look-up has missed, so the next one is likely to need Prepared
+
+	add, renew, findOne, findMany *backend.Statement
+}
+
+// tables are the Tables of one schema. Each is made on first use.
+type tables struct {
+	schema *topology.Schema
+	byName map[string]func() *Table
+}
+
+// Table returns the table of entries with a name in the proxy's schema. It is nil if there is none, or if it still lacks entries.
+func (s *Store) Table(name string) *Table {
+	schema, known := s.cfg.Snapshot().Schema, s.tables.Load()
+	if known == nil || known.schema != schema {
+		known = &tables{schema, make(map[string]func() *Table)}
+		for _, x := range globalindex.All(schema) {
+			if schema.Entries(x.Table, x.Unique) != nil {
+				known.byName[x.Entries()] = sync.OnceValue(func() *Table { return newTable(schema, x) })
+			}
+		}
+		s.tables.Store(known)
+	}
+	if made := known.byName[name]; made != nil {
+		return made()
+	}
+	return nil
+}
+
+func newTable(schema *topology.Schema, x globalindex.Index) *Table {
+	name := globalindex.Function(x.Entries())
+	find := "SELECT shardproxy_place, concat(shardproxy_key), shardproxy_key IS NULL FROM " + name + " WHERE shardproxy_place = "
+	t := &Table{
+		Index: x, Name: x.Entries(), renew: named(globalindex.RenewSQL(x.Entries())), findOne: named(find + "$1"), findMany: named(find + "ANY ($1)"),
+		add: named(transaction.MeetBarrier + "INSERT INTO " + name + " SELECT * FROM CAST($1::text AS " + name + ") WHERE " + transaction.NoBarrier +
+			" ON CONFLICT DO NOTHING"),
+	}
+	if finder := schema.Finder(x.Table); finder != nil {
+		t.Parent = finder.Name
+	}
+	return t
+}
+
+// named names a statement by its text, so that backends keep it when the schema changes.
+func named(sql string) *backend.Statement {
+	return &backend.Statement{Name: fmt.Sprintf("%s%.12x", backend.StatementPrefix, sha256.Sum256([]byte(sql))), SQL: sql}
+}
+
+// Add returns the step that adds an entry, unless its values have one. The writer of the row must hold the entry's lock: see globalindex.Sweep.
+func (t *Table) Add(entry string) *backend.Step {
+	return &backend.Step{Statement: t.add, Args: []string{entry}}
+}
+
+// Renew is Add for an entry that an earlier row with the same shard key has left behind.
+func (t *Table) Renew(secret fence.Secret, entry string) *backend.Step {
+	return &backend.Step{Statement: t.renew, Args: globalindex.RenewArguments(secret, t.Name, entry)}
+}
+
+// HasWritten reports whether a step of Add or Renew has written its entry.
+func HasWritten(step *backend.Step) bool { return strings.HasSuffix(step.Tag, " 1") }
+
+// Find is globalindex.Caller.Find as a step.
+func (t *Table) Find(places string) *backend.Step {
+	if places[0] == '{' {
+		return &backend.Step{Statement: t.findMany, Args: []string{places}}
+	}
+	return &backend.Step{Statement: t.findOne, Args: []string{places}}
+}
+
+var prepared = named("SELECT FROM pg_prepared_xact() p WHERE p.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) LIMIT 1")
+
+// Prepared returns the step that gives a row if the shard has a prepared transaction. If it gives none, a later Find sees the entries of all visible rows.
+func Prepared() *backend.Step { return &backend.Step{Statement: prepared} }
