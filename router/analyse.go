@@ -101,6 +101,7 @@ func analyse(snap *topology.Snapshot, env *Env, sql string, lits []Literal) (*Te
 		a.planTry(tree.Stmts[0].Stmt)
 		a.planFollowing(tree.Stmts[0].Stmt)
 		a.planLockFirst(tree.Stmts[0].Stmt)
+		a.planLocalSettings(tree.Stmts[0].Stmt)
 		a.t.hintAtChoice()
 	default:
 		a.reject(&Error{Code: codeSyntax, Message: "cannot insert multiple commands into a prepared statement"})

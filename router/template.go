@@ -215,6 +215,8 @@ type SessionState struct {
 	Cursor           string    // DECLARE: the cursor that it leaves open
 	SetConfig        []SetStmt // its calls of set_config, in order; it then runs on one shard
 	Residue          *Residue  // what triggers, functions and other code may leave; nil: nothing
+
+	OnlySets *LocalSettings // nil if the statement does anything else
 }
 
 // CallsSetConfig reports whether the statement calls set_config.

@@ -20,6 +20,8 @@ const (
 	OIDText  = 25
 	OIDInt8  = 20
 
+	OIDVarchar = 1043
+
 	OIDByteaArray = 1001
 	OIDTextArray  = 1009
 )

@@ -153,7 +153,7 @@ func (s *Cuts) beginAsCut(ctx context.Context, branches []*Branch) error {
 	pin := func(i int) { // the question for the count takes the snapshot
 		b := branches[i]
 		s.set.NoteJoined(b)
-		prelude, _ := s.tx.Prelude(s.client.ShardName(b.Shard))
+		prelude := s.tx.Prelude(s.client.ShardName(b.Shard))
 		if b.Node != nil { // a replica is not asked for it
 			prelude += ";SELECT WHERE false"
 		}

@@ -259,7 +259,7 @@ func (tx *Transaction) beginsReading(sql string, onlyReads bool) bool {
 // With the snapshot of another transaction it is no, too: replicas do not have it.
 func (tx *Transaction) NoteReadOnly(t *router.Template) {
 	settled := tx.Has(func(e transaction.Logged) bool { return e.Savepoint != "" || e.Snapshots != nil })
-	prelude, _ := tx.Prelude("")
+	prelude := tx.Prelude("")
 	tx.OnlyReads = tx.client.Routes.Replicated && tx.Open && !tx.Failed && t.Utility.Tx.Read && !settled &&
 		!strings.Contains(strings.ToLower(prelude), "serializable")
 }

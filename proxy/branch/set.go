@@ -255,7 +255,7 @@ func (s *Set) MissingError(at *backend.Pool, err error) error {
 }
 
 // Enter gives a branch the session's settings and map, and begins the session's transaction on it. It waits for the answers, as a
-// statement must not run if this fails. Only a plain BEGIN is not waited for: if it fails, the server ignores all messages
+// statement must not run if this fails. Only a plain BEGIN and postponed settings are not waited for: if one fails, the server ignores all messages
 // behind it.
 func (s *Set) Enter(b *Branch) error {
 	s.observer.Entering(b)
@@ -295,13 +295,22 @@ func (s *Set) joinTransaction(b *Branch) error {
 	if s.NoteJoined(b); s.tx.Replays() {
 		return s.Schema.replayOn(b)
 	}
-	sql, plain := s.tx.Prelude(s.client.ShardName(b.Shard))
-	if plain {
-		b.Execute(sql)
-		return nil
+	plain := s.tx.PlainPrelude()
+	if plain == nil {
+		return b.QueryNow(s.tx.Prelude(s.client.ShardName(b.Shard)))
 	}
-	return b.QueryNow(sql)
+	for _, e := range plain {
+		if e.Arguments != nil {
+			b.AskBehind(setLocal, e.Arguments, lane.ExecuteHidden)
+		} else {
+			b.Execute(e.SQL)
+		}
+	}
+	return nil
 }
+
+// setLocal gives no row, which the next query of the proxy would take for its own.
+var setLocal = &backend.Statement{Name: backend.StatementPrefix + "set_local", SQL: "SELECT WHERE pg_catalog.set_config($1, $2, true) IS NULL"}
 
 // NoteJoined notes that a branch's next statement begins the session's transaction.
 func (s *Set) NoteJoined(b *Branch) {

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"shardproxy/proxy/backend"
 	"shardproxy/router"
@@ -17,6 +18,7 @@ type Defaults struct {
 	searchPath string
 	Origin     *backend.Origin
 	Logins     Logins
+	Modules    atomic.Pointer[Modules]
 }
 
 // Envs makes the router's Envs. Equal settings get the same Env, so that their sessions share plans.

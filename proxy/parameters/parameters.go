@@ -47,6 +47,8 @@ type Values struct {
 
 	OwnSnapshots bool // SnapshotSetting lets each shard take its snapshot by itself
 
+	Accepted []string // custom settings to which a shard has given a local value for this session
+
 	Temporaries *topology.Temporaries // the session's temporary objects, nil for none
 
 	Bound   topology.ShardID // the shard that SET shardproxy.key or shardproxy.shard has bound the session to; else topology.NoShard

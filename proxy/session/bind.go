@@ -40,6 +40,9 @@ func (s *pipeline) bind(ctx context.Context, body []byte) error {
 	}
 	shards := to.shards
 	s.runner.announce(p.template)
+	if done, err := s.bindSetConfig(p); done {
+		return err
+	}
 	if !isOurs(p.template) {
 		s.runner.noteHeat(p.template, &p.filled, len(shards))
 	}

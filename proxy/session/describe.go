@@ -76,7 +76,11 @@ func (s *pipeline) describePortal(ctx context.Context, name string) error {
 		if err := s.branches.ReceiveAll(); err != nil {
 			return err
 		}
-		s.describeOurs(at.prep.template)
+		if at.head != nil {
+			s.out.Write(at.head)
+		} else {
+			s.describeOurs(at.prep.template)
+		}
 		return nil
 	case onShards: // all shards would describe it in the same way
 		if err := s.reroute(ctx, at); err != nil {

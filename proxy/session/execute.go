@@ -42,6 +42,9 @@ func (s *pipeline) execute(ctx context.Context, body []byte) error {
 		if err := s.branches.ReceiveAll(); err != nil {
 			return err
 		}
+		if at.sets != nil && at.left == nil {
+			at.left = &leftover{rows: s.runner.postpone(at.sets), tag: oneRowTag}
+		}
 		if at.left != nil {
 			return s.giveLeft(at.left, name, limit)
 		}

@@ -58,6 +58,9 @@ func (s *runner) open(ctx context.Context, r *request) (done bool, _ error) {
 	default:
 		return true, s.runUtility(ctx, t, r.sql)
 	}
+	if s.answerSetConfig(r) {
+		return true, nil
+	}
 	if e := s.stmt.History.Evaluated; e != nil && r.command != nil && e.SQL == r.command.sql {
 		r.bindTo(&dispatch.Bound{Message: e.Message, Statement: r.prepared.statement})
 	}

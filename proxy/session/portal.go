@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"shardproxy/proxy/attempt"
+	"shardproxy/proxy/backend"
 	"shardproxy/proxy/branch"
 	"shardproxy/proxy/dispatch"
 	"shardproxy/proxy/fanout"
@@ -23,7 +24,9 @@ type portal struct {
 	left    *leftover       // onShards: what the client can still take, once it has run to its end; else nil
 
 	sequence int    // transaction.Block.Sequence when it was made
-	head     []byte // the RowDescription for the client, if the shard's portal is that of a final step; else nil
+	head     []byte // the RowDescription for the client, if the shard's portal is that of a final step, or with sets; else nil
+
+	sets []backend.Setting // ours: what its calls of set_config set, see bindSetConfig
 
 	policyValues *branch.PolicyValues // as Bind has computed them
 }

@@ -36,7 +36,8 @@ type Keeper struct {
 	tx       *branch.Transaction
 	fanout   *fanout.Sender
 
-	expected expected
+	expected     expected
+	wantsModules bool // a shard has run a local custom setting of this transaction: see learnModules
 }
 
 // New returns the Keeper of a session.
@@ -156,6 +157,9 @@ func isRole(name string) bool { return name == "role" || name == "session_author
 
 // Settle reads what the transaction has left, before its backends go back to their pools. The next statement reports an error.
 func (s *Keeper) Settle() {
+	if s.wantsModules {
+		defer s.learnModules()
+	}
 	if s.expected.Residue == nil {
 		return
 	}
@@ -410,6 +414,7 @@ func (s *Keeper) spread(changed changedSettings) error {
 		s.expected.latest[e.Name] = e.Value
 		s.round.Bar()
 		s.params.SetLocal(e.Name, e.Value)
+		s.noteAccepted(e.Name)
 		s.tx.Note(transaction.Logged{SQL: sql, Settings: s.params.Settings, Sets: e})
 	}
 	return nil

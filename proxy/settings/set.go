@@ -46,19 +46,7 @@ func (s *Keeper) Set(ctx context.Context, t *router.Template, sql string) error 
 		if c := t.Utility.Constraints; len(c.Entries) > 0 {
 			sql = globalindex.Defer(c.Entries, c.Deferred) + ";" + sql
 		}
-		tag, err := s.fanout.RunEverywhere(ctx, sql)
-		if err != nil {
-			return err
-		}
-		if err := s.followLocal(t.Utility.Set.Name); err != nil {
-			return err
-		}
-		s.tx.Note(transaction.Logged{
-			SQL: strings.TrimRight(sql, "; \t\r\n"), Settings: s.params.Settings, Mode: isMode(t.Utility.Set.Name),
-			Sets: backend.Setting{Name: t.Utility.Set.Name, Value: t.Utility.Set.Value},
-		})
-		s.out.Complete(tag)
-		return nil
+		return s.setForTransaction(ctx, t, sql)
 	case perTransaction:
 		return s.fanout.RunOn(ctx, s.branches.Home.AnyShard(), sql, false)
 	}
@@ -79,6 +67,27 @@ func (s *Keeper) Set(ctx context.Context, t *router.Template, sql string) error 
 	if err := s.followSet(t.Utility.Set); err != nil {
 		return err
 	}
+	s.out.Complete(tag)
+	return nil
+}
+
+// setForTransaction runs SET LOCAL, SET TRANSACTION or SET CONSTRAINTS in an open transaction.
+func (s *Keeper) setForTransaction(ctx context.Context, t *router.Template, sql string) (err error) {
+	set, tag := &t.Utility.Set, "SET"
+	postponed := s.mayPostpone(t, sql) && s.isPlaceholder(set.Name)
+	if !postponed {
+		if tag, err = s.fanout.RunEverywhere(ctx, sql); err != nil {
+			return err
+		}
+		if err := s.followLocal(set.Name); err != nil {
+			return err
+		}
+		s.noteAccepted(set.Name)
+	}
+	s.tx.Note(transaction.Logged{
+		SQL:      strings.TrimRight(sql, "; \t\r\n") + "\n", // a comment at its end must not hide the next statement
+		Settings: s.params.Settings, Mode: isMode(set.Name), Sets: backend.Setting{Name: set.Name, Value: set.Value}, Postponed: postponed,
+	})
 	s.out.Complete(tag)
 	return nil
 }
@@ -174,6 +183,7 @@ func (s *Keeper) FollowCalls(calls []router.SetStmt, shard topology.ShardID) err
 				return err
 			}
 			s.params.SetLocal(set.Name, value)
+			s.noteAccepted(set.Name)
 			e := backend.Setting{Name: set.Name, Value: value}
 			s.tx.Note(transaction.Logged{SQL: setLocalSQL(e), Settings: s.params.Settings, Mode: isMode(set.Name), Sets: e})
 		}

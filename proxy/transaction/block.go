@@ -45,6 +45,9 @@ type Logged struct {
 	Sets      backend.Setting   // of SET LOCAL: the parameter and its value
 	Settings  *backend.Settings // the session's settings at that time
 
+	Postponed bool   // it sets a placeholder, which cannot fail, and the proxy has answered it
+	Arguments []byte // of a postponed set_config: its name and value, as the body of a Bind after the names
+
 	// Note sets these three to what the Block has at that time.
 	Sequence int
 	Local    *backend.Settings
@@ -124,10 +127,10 @@ func (b *Block) Status() byte {
 	}
 }
 
-// Prelude returns the SQL that a shard runs when it joins the transaction. plain says that this is only the BEGIN.
-func (b *Block) Prelude(shard string) (sql string, plain bool) {
+// Prelude returns the SQL that a shard runs when it joins the transaction.
+func (b *Block) Prelude(shard string) string {
 	if len(b.log) == 1 {
-		return b.log[0].SQL, true
+		return b.log[0].SQL
 	}
 	var text strings.Builder
 	for _, e := range b.log {
@@ -137,7 +140,15 @@ func (b *Block) Prelude(shard string) (sql string, plain bool) {
 		text.WriteString(e.SQL)
 		text.WriteByte(';')
 	}
-	return text.String(), false
+	return text.String()
+}
+
+// PlainPrelude returns the statements of Prelude if they are only BEGIN and postponed ones, else nil. The caller must not change them.
+func (b *Block) PlainPrelude() []Logged {
+	if slices.ContainsFunc(b.log[1:], func(e Logged) bool { return !e.Postponed }) {
+		return nil
+	}
+	return b.log
 }
 
 // ImportSQL is the statement by which a transaction takes the snapshot of another one.

@@ -49,7 +49,7 @@ func TestBlock(t *testing.T) {
 	} {
 		var b Block
 		play(&b, c.script)
-		if prelude, _ := b.Prelude("s1"); prelude != c.prelude || b.Status() != c.status || b.Lost() != c.lost {
+		if prelude := b.Prelude("s1"); prelude != c.prelude || b.Status() != c.status || b.Lost() != c.lost {
 			t.Errorf("after %s: prelude %q, status %c, lost %v; want %q, %c, %v", c.script, prelude, b.Status(), b.Lost(), c.prelude, c.status, c.lost)
 		}
 	}

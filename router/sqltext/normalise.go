@@ -118,7 +118,7 @@ type normaliser struct {
 	depth     int  // of parentheses
 	keptDepth int  // literals are kept until the parenthesis around this depth ends; -1: they are not
 	untilFrom bool // … or until FROM: what began it was DISTINCT
-	keepNext  bool // the next token is kept, if it is a literal: INTERVAL '1 day'
+	keepNext  bool // the next token is kept, if it is a literal: INTERVAL '1 day', set_config('name'
 }
 
 // begin reads the first token, and reports whether such statements are cached.
@@ -157,6 +157,9 @@ func (n *normaliser) run(sc *Scratch) bool {
 			}
 			n.bracket()
 			n.copy(n.Start, n.Pos)
+			if n.SQL[n.Start] == '(' {
+				continue // keepNext is for the first argument
+			}
 		case TokOperator, TokPoint, tokCast, TokParam, TokQuoted:
 			n.copy(n.Start, n.Pos)
 		case tokInteger, tokDecimal, tokString, tokEscape, tokDollar, tokBit, tokHex, TokNational:
@@ -243,7 +246,7 @@ func (n *normaliser) word() {
 		binary.LittleEndian.PutUint64(n.key[n.size+i-n.Start:], packed(n.SQL, i, n.Pos))
 	}
 	n.size += size
-	n.keepNext = false
+	n.keepNext = string(n.key[n.size-size:n.size]) == "set_config"
 	if size > 8 || size < 4 {
 		return
 	}
