@@ -22,7 +22,7 @@ func gainVerbs() []verb {
 	return []verb{
 		showGain(
 			"SHOW GAIN", "statements of clients, divided by those on the busiest shard; of all proxies, in the last minute",
-			"gain shards# statements_per_s busiest_shard busiest_per_s proxies# proxies_missing#", (*Console).showGain,
+			"gain shards# statements_per_s busiest_shard busiest_per_s proxies# proxies_missing# weighted_gain", (*Console).showGain,
 		),
 		showGain(
 			"SHOW TABLE STATS", "tables with placement, size, and the statements that wrote them in the last five minutes; alarms first",
@@ -45,14 +45,16 @@ func showGain(name, help, columns string, rows func(*Console, context.Context) [
 
 func (c *Console) showGain(ctx context.Context) [][]any {
 	r := c.cfg.Gain.Gain(ctx)
-	var value any
-	if g, ok := r.Gain(); ok {
-		value = fmt.Sprintf("%.2f", g)
+	figure := func(g float64, known bool) any {
+		if !known {
+			return nil
+		}
+		return fmt.Sprintf("%.2f", g)
 	}
 	shard, busiest := r.Busiest()
 	return [][]any{{
-		value, int64(len(c.src.Snapshot().Shards)), fmt.Sprintf("%.1f", r.Statements), orNull(shard),
-		fmt.Sprintf("%.1f", busiest), int64(r.Proxies), int64(r.Missing),
+		figure(r.Gain()), int64(len(c.src.Snapshot().Shards)), fmt.Sprintf("%.1f", r.Statements), orNull(shard),
+		fmt.Sprintf("%.1f", busiest), int64(r.Proxies), int64(r.Missing), figure(r.WeightedGain()),
 	}}
 }
 

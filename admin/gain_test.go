@@ -14,7 +14,7 @@ import (
 type measured struct{ *fixed }
 
 func (m measured) Own() *gain.Load {
-	return &gain.Load{Proxies: 2, Statements: 9, Executed: map[string]float64{"s1": 6, "s2": 5}}
+	return &gain.Load{Proxies: 2, Statements: 9, Executed: map[string]float64{"s1": 6, "s2": 5}, Cost: 20, ExecutedCost: map[string]float64{"s1": 12, "s2": 16}}
 }
 
 func (m measured) Gain(context.Context) gain.Report { return gain.Report{Load: m.Own(), Missing: 1} }
@@ -38,7 +38,7 @@ func TestGain(t *testing.T) {
 	cfg.Gain = measured{src}
 	c := NewConsole(cfg, src)
 	for command, want := range map[string]string{
-		"SHOW GAIN": "[[1.50 2 9.0 s1 6.0 2 1]]",
+		"SHOW GAIN": "[[1.50 2 9.0 s1 6.0 2 1 1.25]]",
 		"SHOW TABLE STATS": "[[public countries reference <nil> <nil> 314572800 4000 often; " +
 			"large " + gain.Hint + "] [public users sharded id <nil> <nil> 0 <nil> <nil>]]",
 	} {

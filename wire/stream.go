@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"sync"
-	"sync/atomic"
 
 	"shardproxy/wire/loop"
 )
@@ -71,7 +70,7 @@ type Stream struct {
 	BytesRead, BytesWritten int64
 
 	// Completed, if set, counts the statements that the peer, a server, has ended with or without an error. BEGIN, COMMIT and SET are left out.
-	Completed *atomic.Int64
+	Completed *Tally
 }
 
 // Sink takes the messages that a Stream forwards. A Stream is a Sink.

@@ -194,6 +194,7 @@ const policy = `
 	NONE                                                                < internal/sleep
 	NONE                                                                < internal/progress
 	NONE                                                                < internal/sqlstate
+	NONE                                                                < internal/weight
 	unix                                                                < internal/postgres
 	internal/postgres pgx goleak                                        < internal/pgtest
 	internal/postgres topology pgx errgroup                             < internal/devcluster
@@ -228,7 +229,7 @@ const policy = `
 `
 
 // vocabulary lists the packages that all may import.
-var vocabulary = []string{"wire/wal", "internal/sqlstate"}
+var vocabulary = []string{"wire/wal", "internal/sqlstate", "internal/weight"}
 
 // clocks lists the packages that all may import but the pure ones.
 var clocks = []string{"internal/timelimit", "internal/sleep", "internal/progress", "internal/waves"}

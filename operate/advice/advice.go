@@ -24,7 +24,7 @@ type Request struct {
 // growth is the default of Request.Target. A placement should outlast the present size of the cluster.
 const growth = 4
 
-// Advice says which placements give the statements the highest gain: the statements that one PostgreSQL executes, divided by those of the busiest shard.
+// Advice says which placements give the statements the highest gain: their cost on one PostgreSQL, divided by their cost on the busiest shard.
 type Advice struct {
 	Shards, Target int
 	Calls          int64 // of the statements that read or write rows
@@ -55,7 +55,7 @@ type Step struct {
 // Bound is a statement that limits the gain on Advice.Target shards.
 type Bound struct {
 	Statement
-	Share   float64 // of the statements of the busiest shard, from 0 to 1
+	Share   float64 // of the cost on the busiest shard, from 0 to 1
 	PerCall float64 // the statements of all shards for one call
 	Why     string
 }
@@ -193,7 +193,7 @@ func idStep(t *table, spares bool) topology.PlacementStep {
 }
 
 func (st *state) gain() Gain {
-	return Gain{st.calls / st.sum.loads[0].busiest(st.sizes[0]), st.calls / st.sum.loads[1].busiest(st.sizes[1])}
+	return Gain{st.plain / st.sum.loads[0].busiest(st.sizes[0]), st.plain / st.sum.loads[1].busiest(st.sizes[1])}
 }
 
 // describe fills in the placements of a state, and the statements that bound its gain.
@@ -220,11 +220,12 @@ func (st *state) describe(a *Advice) {
 	for _, s := range st.shapes {
 		f, l := st.footprint(s, st.layout), new(st.costs[s.index].loads[1])
 		l.uneven = l.lasting
-		b := Bound{Statement: s.Statement, Share: l.busiest(z), PerCall: l.total(z) / max(s.weight, 1), Why: why(s, f, l, z)}
+		call := st.estimate(s, f, st.layout, z, byCount())
+		b := Bound{Statement: s.Statement, Share: l.busiest(z), PerCall: call.total(z), Why: why(s, f, l, z)}
 		switch all += b.Share; {
 		case f.Refusal != nil && !s.Served:
 			a.Refused = append(a.Refused, b)
-		case f.Refusal == nil && b.Share > boundFactor*s.weight/z.shards:
+		case f.Refusal == nil && b.Share > boundFactor*s.plainCost()/z.shards:
 			a.Bounds = append(a.Bounds, b)
 		}
 	}
@@ -243,7 +244,7 @@ const takesIDs = "takes ids from the first shard"
 // why names the largest cost of a statement.
 func why(s *shape, f *router.Footprint, l *load, z size) string {
 	spread := l.spread / z.shards
-	switch most := max(l.every, l.first, l.numbers, l.uneven, spread-s.weight/z.shards); {
+	switch most := max(l.every, l.first, l.numbers, l.uneven, spread-s.plainCost()/z.shards); {
 	case f.Refusal != nil:
 		return f.Refusal.Message
 	case most == l.every && len(s.Writes) > 0:
@@ -254,7 +255,7 @@ func why(s *shape, f *router.Footprint, l *load, z size) string {
 		return takesIDs
 	case most == l.first:
 		return "runs on the first shard"
-	case l.uneven > spread-s.weight/z.shards:
+	case l.uneven > spread-s.plainCost()/z.shards:
 		return "has few different shard keys"
 	case len(s.Writes) > 0:
 		return "writes on several shards"

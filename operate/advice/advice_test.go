@@ -126,8 +126,8 @@ func TestCosts(t *testing.T) {
 	for sql, want := range map[string]float64{
 		"SELECT * FROM posts WHERE user_id = $1":  1,
 		"SELECT * FROM posts WHERE id = $1":       2,
-		"INSERT INTO files (user_id) VALUES ($1)": 6,
-		"DELETE FROM files WHERE id = $1":         6,
+		"INSERT INTO files (user_id) VALUES ($1)": 4,
+		"DELETE FROM files WHERE id = $1":         3,
 		"INSERT INTO pins VALUES ($1, $2)":        1,
 		"INSERT INTO likes VALUES ($1, $2)":       12,
 		"SELECT * FROM likes WHERE post_id = $1":  4,
@@ -139,9 +139,19 @@ func TestCosts(t *testing.T) {
 		if err := m.readSamples(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got := m.stateOf(make(layout, len(m.tables))).sum.loads[0].total(m.sizes[0]); math.Abs(got-want) > want/4 {
+		st := m.stateOf(make(layout, len(m.tables)))
+		call := m.estimate(m.shapes[0], st.footprint(m.shapes[0], st.layout), st.layout, m.sizes[0], byCount())
+		if got := call.total(m.sizes[0]); math.Abs(got-want) > want/4 {
 			t.Errorf("%s costs %.1f statements, want %v", sql, got, want)
 		}
+	}
+}
+
+// On each of 4 shards, a write of a reference table costs 2 reads, and its two phases 3.
+func TestGainIsWeighted(t *testing.T) {
+	a := advise(t, propose(t, "CREATE TABLE plans (code text PRIMARY KEY)"), map[string]int64{"SELECT * FROM plans": 800, "INSERT INTO plans VALUES ($1)": 100})
+	if want := (800 + 100*2.0) / (800/4 + 100*(2+3)); math.Abs(a.Now.OnShards-want) > 0.01 {
+		t.Errorf("the gain is %.2f, want %.2f", a.Now.OnShards, want)
 	}
 }
 

@@ -5,20 +5,45 @@ import (
 	"math"
 	"slices"
 
+	"shardproxy/internal/weight"
 	"shardproxy/router"
 	"shardproxy/topology"
 )
 
 // What the proxy adds to a statement, in statements on shards. `go run ./bench/gain -flat -top 20` lists them.
 const (
-	twoPhases      = 2  // on a further shard that writes: PREPARE TRANSACTION and COMMIT PREPARED
-	report         = 1  // of changed entries and keys
-	remoteParent   = 10 // for a row whose parent is on another shard: its counterpart, its key, their checks, and the commit
-	remoteChildren = 6  // on a further shard with children of a deleted row
-	missedLookUp   = 2  // a look-up that finds nothing asks for prepared transactions, and looks again
-	finalStep      = 2  // the step itself, and a question for the settings with which values are written as text
-	relocation     = 4  // an UPDATE of the shard key first reads and locks its rows
+	twoPhases    = 2 // on a further shard that writes: PREPARE TRANSACTION and COMMIT PREPARED
+	report       = 1 // of changed entries and keys
+	parentWrites = 2 // for a row whose parent is on another shard: its counterpart and its key
+	parentChecks = 6 // and their checks
+	childChecks  = 3 // on a further shard with children of a deleted row, beside their DELETE
+	missedLookUp = 2 // a look-up that finds nothing asks for prepared transactions, and looks again
+	finalStep    = 2 // the step itself, and a question for the settings with which values are written as text
+	relocation   = 4 // an UPDATE of the shard key first reads and locks its rows
+
+	sweep = 0.1 // for an entry that has lost its row: one statement in the background removes many
 )
+
+// weights are the costs of statements, as multiples of a read.
+type weights struct{ service, write, phase float64 }
+
+func byCount() weights { return weights{1, 1, 1} }
+
+func byCost() weights {
+	const read = float64(weight.Read)
+	return weights{weight.Service / read, weight.Write / read, weight.Phase / read}
+}
+
+// of returns what one call of a statement costs one PostgreSQL.
+func (w weights) of(s *shape) float64 {
+	if len(s.Writes) > 0 {
+		return w.write
+	}
+	return 1
+}
+
+// plainCost returns what all calls of a statement cost one PostgreSQL.
+func (s *shape) plainCost() float64 { return s.weight * byCost().of(s) }
 
 // Guesses where neither the statement nor the sample tells.
 const (
@@ -37,16 +62,17 @@ type estimate struct {
 	*shape
 	size
 	layout layout
+	costs  weights
 	load   load
 }
 
-func (m *model) estimate(s *shape, f *router.Footprint, l layout, z size) load {
-	e := estimate{model: m, shape: s, size: z, layout: l}
+func (m *model) estimate(s *shape, f *router.Footprint, l layout, z size, costs weights) load {
+	e := estimate{model: m, shape: s, size: z, layout: l, costs: costs}
 	switch {
 	case z.shards == 1:
-		return load{spread: 1}
+		return load{spread: costs.of(s)}
 	case f.Refusal != nil:
-		return load{every: 1}
+		return load{every: costs.of(s)}
 	}
 	missed := 1.0
 	if f.Try != nil {
@@ -54,7 +80,7 @@ func (m *model) estimate(s *shape, f *router.Footprint, l layout, z size) load {
 	}
 	written := e.accesses(f, missed)
 	if f.Numbers {
-		e.load.numbers++
+		e.load.numbers += costs.service
 	}
 	if f.Gives {
 		e.load.every++
@@ -137,7 +163,7 @@ func (e *estimate) try(try *router.TryFootprint) (missed float64) {
 		}
 	}
 	const patience = 16 // see router.Odds
-	e.onKeys(t, min(1, 1.0/patience+hits*patience/2))
+	e.onKeys(t, e.costs.of(e.shape)*min(1, 1.0/patience+hits*patience/2))
 	return 1 - hits
 }
 
@@ -223,6 +249,7 @@ func (e *estimate) forgotten(t *table) float64 {
 
 // lookUp adds reads of the entries of t, and of the tables with which t is co-located. With countMisses, an empty table costs the reads that find nothing.
 func (e *estimate) lookUp(t *table, reads float64, countMisses bool) {
+	reads *= e.costs.service
 	if e.load.spread += reads; t == nil {
 		return
 	}
@@ -239,18 +266,23 @@ func (e *estimate) lookUp(t *table, reads float64, countMisses bool) {
 // accesses adds the cost of the plan, which runs with some chance. It returns on how many shards its last text runs.
 func (e *estimate) accesses(f *router.Footprint, chance float64) (shards float64) {
 	gathered := 0.0 // the shards among which that of the final step is chosen
-	for _, a := range f.Accesses {
+	for i, a := range f.Accesses {
+		cost := chance
+		if i == len(f.Accesses)-1 { // earlier texts only read
+			cost *= e.costs.of(e.shape)
+		}
 		shards = 1
 		switch a.Reach {
 		case router.ReachAny:
-			e.load.spread += chance
+			e.load.spread += cost
 		case router.ReachFirst:
-			e.load.first += chance
+			e.load.first += cost
 		case router.ReachEvery:
 			shards = e.shards
-			e.load.every += chance
+			e.load.every += cost
 		case router.ReachKeys:
 			shards = e.byKeys(&a, chance, f.Try != nil && f.Try.LooksUp && !f.Try.Many)
+			e.onKeys(e.named[a.Table], cost*shards)
 		}
 		if !a.Narrowed {
 			gathered = min(gathered+shards, e.shards)
@@ -263,7 +295,8 @@ func (e *estimate) accesses(f *router.Footprint, chance float64) (shards float64
 	return 1 + (shards-1)*chance
 }
 
-// byKeys adds an access whose values lead to its shards, and returns their number. known says that a try has read the entry of the first value.
+// byKeys adds the look-ups of an access whose values lead to its shards, and returns the number of shards.
+// known says that a try has read the entry of the first value.
 func (e *estimate) byKeys(a *router.Access, chance float64, known bool) float64 {
 	t, keys := e.named[a.Table], float64(a.Values)
 	switch {
@@ -279,7 +312,7 @@ func (e *estimate) byKeys(a *router.Access, chance float64, known bool) float64 
 		switch of := e.named[read.Of]; {
 		case read.Several: // the parent's entry, and its counterparts
 			if e.load.spread += reads; !known {
-				e.load.spread += reads
+				e.load.spread += reads * e.costs.service
 			}
 			keys *= e.fanOut()
 		case e.inserts() && of != t: // the proxy remembers the shards of parents
@@ -288,23 +321,21 @@ func (e *estimate) byKeys(a *router.Access, chance float64, known bool) float64 
 			e.lookUp(of, reads, true)
 		}
 	}
-	shards := max(e.reached(keys), 1) // without values, one shard still checks the privileges
-	e.onKeys(t, chance*shards)
-	return shards
+	return max(e.reached(keys), 1) // without values, one shard still checks the privileges
 }
 
 func (s *shape) inserts() bool { return len(s.Writes) == 1 && s.Writes[0].Rows > 0 }
 
 // write adds what follows from a write of t that runs on some shards: its commit, its entries, and its foreign keys.
 func (e *estimate) write(t *table, w *router.Write, shards float64) {
-	o := e.layout.of(t)
+	o, commit := e.layout.of(t), twoPhases*e.costs.phase
 	switch {
 	case o.Kind().Replicated():
-		e.load.every += twoPhases
+		e.load.every += commit
 	case shards == e.shards: // each shard is asked whether it has written
 		e.load.every++
 	case shards > 1:
-		e.load.spread += (shards - 1) * (twoPhases + 1)
+		e.load.spread += (shards - 1) * (commit + 1)
 	}
 	rows, whole := float64(max(w.Rows, 1)), w.Events != topology.OnUpdate
 	changes := func(columns ...string) float64 {
@@ -319,15 +350,17 @@ func (e *estimate) write(t *table, w *router.Write, shards float64) {
 	entries, reports := 0.0, false
 	for _, u := range o.indexes {
 		changed := changes(u.Columns...)
-		if !whole {
-			changed *= 2 // the old entry goes, and the new one comes
-		}
 		entries, reports = entries+rows*changed, reports || changed > 0 || changes(o.key.name) > 0
 	}
-	e.load.spread += e.reached(entries) * e.elsewhere() * (1 + twoPhases)
+	if w.Events != topology.OnDelete { // new entries commit by themselves, ahead of their rows
+		e.load.spread += e.reached(entries) * e.costs.service
+	}
+	if w.Events != topology.OnInsert {
+		e.load.spread += entries * sweep
+	}
 	for _, l := range t.refers {
 		if remote := e.remote(l) * changes(l.from.name); w.Events != topology.OnDelete && remote > 0 {
-			e.onKeys(l.to.table, e.reached(remote*rows)*remoteParent)
+			e.onKeys(l.to.table, e.reached(remote*rows)*(parentWrites*e.costs.write+parentChecks+commit))
 			if e.layout.of(l.to.table).key != l.to {
 				e.lookUp(l.to.table, e.reached(remote*rows), false)
 			}
@@ -335,7 +368,7 @@ func (e *estimate) write(t *table, w *router.Write, shards float64) {
 	}
 	for _, l := range t.from {
 		if remote := e.remote(l); w.Events&topology.OnDelete != 0 && remote > 0 {
-			e.load.spread += e.reached(remote*min(l.from.rows/max(t.rows, 1), rowsMax)) * remoteChildren
+			e.load.spread += e.reached(remote*min(l.from.rows/max(t.rows, 1), rowsMax)) * (e.costs.write + childChecks + commit)
 			reports = true
 		}
 	}

@@ -33,7 +33,7 @@ func (z size) excess(v values) float64 {
 	return min(max(z.busiest*deviation+v.collisions*(z.busiest*z.busiest-1)/6, v.top*z.elsewhere()), z.elsewhere())
 }
 
-// load counts the statements that shards execute, as bench/gain does: without BEGIN, COMMIT and SET.
+// load sums the weights of the statements that shards execute, without BEGIN, COMMIT and SET.
 type load struct {
 	spread  float64 // on all shards together, which share them
 	every   float64 // on each shard

@@ -18,7 +18,7 @@ type model struct {
 	tables []*table
 	named  map[topology.TableName]*table // a partition has the table above it
 	shapes []*shape
-	calls  float64
+	plain  float64 // the sum of shape.plainCost
 
 	localities map[localityKey]float64
 	built      layout // the layout of schema
@@ -173,7 +173,7 @@ func (m *model) addShape(s *shape) {
 	if s.Weightless {
 		s.weight = 0
 	}
-	s.index, m.shapes, m.calls = len(m.shapes), append(m.shapes, s), m.calls+s.weight
+	s.index, m.shapes, m.plain = len(m.shapes), append(m.shapes, s), m.plain+s.plainCost()
 	for _, name := range s.Tables {
 		if t := m.named[name]; t != nil {
 			t.calls += s.weight

@@ -66,7 +66,7 @@ func (st *state) update(shapes []*shape) {
 			f = &router.Footprint{Accesses: []router.Access{{Reach: router.ReachAny}}}
 		}
 		for i, z := range st.sizes {
-			c.loads[i].add(st.estimate(s, f, st.layout, z), s.weight)
+			c.loads[i].add(st.estimate(s, f, st.layout, z, byCost()), s.weight)
 		}
 		switch {
 		case f.Refusal != nil && s.refused:
@@ -149,7 +149,7 @@ func (st *state) promising(t *table) bool {
 	for _, s := range t.shapes {
 		room += st.costs[s.index].refusals
 		for i, z := range st.sizes {
-			room += (st.costs[s.index].loads[i].price(z) - s.weight*(1+totalWeight)/z.shards) / st.sum.loads[i].price(z)
+			room += (st.costs[s.index].loads[i].price(z) - s.plainCost()*(1+totalWeight)/z.shards) / st.sum.loads[i].price(z)
 		}
 	}
 	return room > switchScore

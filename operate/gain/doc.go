@@ -5,4 +5,5 @@
 //	sizes on a few shards  ──► cache ───────────┘
 //
 // The central type is Monitor. The gain is the statements of clients, divided by the statements that the busiest shard has executed.
+// The weighted gain divides their costs, by package weight.
 package gain

@@ -20,6 +20,9 @@ type Counts struct {
 	Statements int64
 	Executed   map[string]int64
 	Writes     map[topology.TableName]int64
+
+	Cost         int64
+	ExecutedCost map[string]int64
 }
 
 // Load is the recent work of one or more proxies. Peers exchange it as JSON.
@@ -28,6 +31,10 @@ type Load struct {
 	Statements float64            `json:"statements"` // of clients, per second
 	Executed   map[string]float64 `json:"executed"`   // statements per second, by shard
 	Writes     map[string]int64   `json:"writes"`     // statements within WritesSpan, by TableName.SQL
+
+	// Statements and Executed again, by package weight. ExecutedCost is nil if a proxy of an older release takes part.
+	Cost         float64            `json:"cost"`
+	ExecutedCost map[string]float64 `json:"executed_cost"`
 }
 
 // Busiest returns the shard that executes most statements, and how many per second.
@@ -49,8 +56,9 @@ func (l *Load) Gain() (gain float64, ok bool) {
 	return l.Statements / busiest, true
 }
 
-func newLoad() *Load {
-	return &Load{Executed: make(map[string]float64), Writes: make(map[string]int64)}
+// WeightedGain is Gain by the cost of statements. Its busiest shard may be another one. ok is also false if a proxy does not count costs.
+func (l *Load) WeightedGain() (gain float64, ok bool) {
+	return (&Load{Statements: l.Cost, Executed: l.ExecutedCost}).Gain()
 }
 
 // add adds the work of other proxies.
@@ -62,6 +70,14 @@ func (l *Load) add(other *Load) {
 	}
 	for table, n := range other.Writes {
 		l.Writes[table] += n
+	}
+	if l.ExecutedCost == nil || other.ExecutedCost == nil {
+		l.ExecutedCost = nil
+		return
+	}
+	l.Cost += other.Cost
+	for shard, n := range other.ExecutedCost {
+		l.ExecutedCost[shard] += n
 	}
 }
 
@@ -83,7 +99,7 @@ func (w *window) add(s sample) {
 	w.samples = append(w.samples, s)
 	w.samples = w.samples[w.base(s.at, WritesSpan):]
 	for i := range w.base(s.at, gainSpan) {
-		w.samples[i].Executed = nil
+		w.samples[i].Executed, w.samples[i].ExecutedCost = nil, nil
 	}
 }
 
@@ -99,15 +115,12 @@ func (w *window) base(now time.Time, span time.Duration) (i int) {
 func (w *window) load(read func() Counts) *Load {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now, l := sample{time.Now(), read()}, newLoad()
+	now, l := sample{time.Now(), read()}, &Load{Writes: make(map[string]int64)}
 	from := w.samples[w.base(now.at, gainSpan)]
 	seconds := max(now.at.Sub(from.at), time.Second).Seconds()
 	l.Proxies, l.Statements = 1, float64(now.Statements-from.Statements)/seconds
-	for shard, n := range now.Executed {
-		if n = growth(from.Executed[shard], n); n > 0 {
-			l.Executed[shard] = float64(n) / seconds
-		}
-	}
+	l.Cost = float64(now.Cost-from.Cost) / seconds
+	l.Executed, l.ExecutedCost = rates(from.Executed, now.Executed, seconds), rates(from.ExecutedCost, now.ExecutedCost, seconds)
 	from = w.samples[w.base(now.at, WritesSpan)]
 	for table, n := range now.Writes {
 		if n = growth(from.Writes[table], n); n > 0 {
@@ -115,6 +128,16 @@ func (w *window) load(read func() Counts) *Load {
 		}
 	}
 	return l
+}
+
+func rates(before, now map[string]int64, seconds float64) map[string]float64 {
+	byShard := make(map[string]float64)
+	for shard, n := range now {
+		if n = growth(before[shard], n); n > 0 {
+			byShard[shard] = float64(n) / seconds
+		}
+	}
+	return byShard
 }
 
 func growth(before, now int64) int64 {

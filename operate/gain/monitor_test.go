@@ -56,6 +56,7 @@ func (c *cluster) start(t *testing.T, busy string, peer *Monitor) *Monitor {
 			n := c.seconds.Load()
 			return Counts{
 				Statements: 100 * n, Executed: map[string]int64{"s0": 20 * n, busy: 25 * n}, Writes: map[topology.TableName]int64{public("plans"): 2 * n},
+				Cost: 200 * n, ExecutedCost: map[string]int64{"s0": 20 * n, busy: 100 * n},
 			}
 		},
 		Gather: func(context.Context, string) ([][]byte, int) { return [][]byte{peer.Answer(), []byte("?")}, 1 },
@@ -110,6 +111,14 @@ func TestMonitor(t *testing.T) {
 		gain, _ := r.Gain()
 		if busiest, _ := r.Busiest(); math.Abs(gain-5) > 0.01 || busiest != "s0" || r.Proxies != 2 || r.Missing != 2 {
 			t.Errorf("gain %v by shard %s of %d proxies, %d missing; want 5 by s0 of 2, 2 missing", gain, busiest, r.Proxies, r.Missing)
+		}
+		if weighted, _ := r.WeightedGain(); math.Abs(weighted-4) > 0.01 {
+			t.Errorf("the weighted gain is %v, want 4", weighted)
+		}
+		r.add(&Load{Proxies: 1, Statements: 1})
+		r.add(peer.Own())
+		if weighted, ok := r.WeightedGain(); ok {
+			t.Errorf("beside a proxy that counts no costs, the weighted gain is %v, want none", weighted)
 		}
 		if got, want := describe(r.Tables), "plans 5000 bytes 2 alarms; events 30000 bytes 0 alarms; jobs 700 bytes 0 alarms; "; got != want {
 			t.Errorf("the tables are %s, want %s", got, want)

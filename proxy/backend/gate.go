@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"shardproxy/wire"
 )
 
 // errHeldBack sends a session that waits for a backend back to the gate, which has closed since the session passed
@@ -34,7 +36,7 @@ type gate struct {
 	shard  string
 	closed atomic.Bool // the gate is not open, or the primary is away; lets readers avoid the lock
 
-	completed atomic.Int64 // statements completed on connections that were acquired through this gate: see wire.Stream.Completed
+	completed wire.Tally // statements completed on connections that were acquired through this gate: see wire.Stream.Completed
 
 	mu      sync.Mutex // guards the fields below
 	states  [2]gateState
@@ -168,12 +170,12 @@ func (s *Pools) Awaited() (shards, sessions int) {
 	return int(s.gates.missing.Load()), int(s.gates.awaiting.Load())
 }
 
-// AddCompleted adds to byShard how many statements each shard has executed on connections of these pools.
-func (s *Pools) AddCompleted(byShard map[string]int64) {
+// EachCompleted calls f with the statements that each shard has executed on connections of these pools, and their cost.
+func (s *Pools) EachCompleted(f func(shard string, statements, cost int64)) {
 	s.gates.mu.Lock()
 	defer s.gates.mu.Unlock()
 	for shard, g := range s.gates.byShard {
-		byShard[shard] += g.completed.Load()
+		f(shard, g.completed.Statements.Load(), g.completed.Cost.Load())
 	}
 }
 

@@ -38,6 +38,7 @@ type Stats struct {
 
 	Transactions atomic.Int64 // rounds that left no transaction open
 	Statements   atomic.Int64 // see Work
+	Cost         atomic.Int64 // likewise
 	Writes       TableWrites
 
 	mu      sync.Mutex // guards the fields below

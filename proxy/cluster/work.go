@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"shardproxy/internal/weight"
 	"shardproxy/topology"
 )
 
@@ -12,19 +13,25 @@ type Work struct {
 	Statements int64                        // that clients have sent
 	Executed   map[string]int64             // by shard: for clients, and for the proxy's own work
 	Writes     map[topology.TableName]int64 // of clients, by the table that they write
+
+	// Statements and Executed again, by package weight.
+	Cost         int64
+	ExecutedCost map[string]int64
 }
 
 // Work gives the counters of the shards and tables that exist.
 func (s *Cluster) Work() Work {
 	snap := s.Snapshot()
 	w := Work{Statements: s.Stats.Statements.Load(), Executed: make(map[string]int64), Writes: s.Stats.Writes.of(snap.Schema)}
-	s.Pools.AddCompleted(w.Executed)
-	s.Service.AddCompleted(w.Executed)
-	for shard, n := range w.Executed {
-		if _, ok := snap.ShardByName(shard); !ok || n == 0 {
-			delete(w.Executed, shard)
+	w.Cost, w.ExecutedCost = s.Stats.Cost.Load(), make(map[string]int64)
+	add := func(shard string, statements, cost int64) {
+		if _, ok := snap.ShardByName(shard); ok && statements > 0 {
+			w.Executed[shard] += statements
+			w.ExecutedCost[shard] += cost
 		}
 	}
+	s.Pools.EachCompleted(add)
+	s.Service.EachCompleted(func(shard string, statements, _ int64) { add(shard, statements, statements*weight.Service) })
 	return w
 }
 

@@ -75,18 +75,23 @@ func endedPortal(p *prepared) *leftover {
 	if !p.template.Traits.Returns {
 		return &leftover{}
 	}
-	lx, depth := sqltext.Lexer{SQL: p.sql, StdStrings: p.env.StdStrings}, 0
+	return &leftover{tag: emptyTag(p.sql, p.env.StdStrings)}
+}
+
+// emptyTag returns the command tag that a statement has if it finds no row.
+func emptyTag(sql string, stdStrings bool) string {
+	lx, depth := sqltext.Lexer{SQL: sql, StdStrings: stdStrings}, 0
 	for tok := lx.Next(); tok != sqltext.TokEnd; tok = lx.Next() {
-		switch word := strings.ToLower(p.sql[lx.Start:lx.Pos]); {
+		switch word := strings.ToLower(sql[lx.Start:lx.Pos]); {
 		case word == "(":
 			depth++
 		case word == ")":
 			depth--
 		case depth == 0 && emptyTags[word] != "":
-			return &leftover{tag: emptyTags[word]}
+			return emptyTags[word]
 		}
 	}
-	return &leftover{tag: emptyTags["select"]}
+	return emptyTags["select"]
 }
 
 var emptyTags = map[string]string{

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"shardproxy/internal/weight"
 	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/cluster/heat"
 	"shardproxy/proxy/lane"
@@ -21,6 +22,7 @@ type rounds struct {
 	recalled   bool       // a statement of the round relies on a remembered shard: see runner.recall
 	ran        heat.Round // the statements of the current round
 	statements int64      // how many of them count for cluster.Work
+	cost       int64      // the sum of the weights of these
 }
 
 // savedNames says how the client's names return to the start of the round, or of a statement on a replica.
@@ -77,7 +79,8 @@ func (s *rounds) end(ctx context.Context) {
 	s.round.AllowPrimary(false)
 	s.out.Uncork()
 	s.cluster.Stats.Statements.Add(s.statements)
-	s.statements = 0
+	s.cluster.Stats.Cost.Add(s.cost)
+	s.statements, s.cost = 0, 0
 	s.reads.NotePace(now)
 	if took, timed := s.client.EndRound(now); timed {
 		s.cluster.Heat.Statements.End(&s.ran, now, took)
@@ -104,7 +107,7 @@ func (s *rounds) restart() bool {
 		s.numbers.RestartRound()
 		s.save()
 		s.ran.Reset()
-		s.statements = 0
+		s.statements, s.cost = 0, 0
 	})
 }
 
@@ -170,7 +173,21 @@ func (s *runner) countStatement(t *router.Template, sql string) {
 	s.cluster.Stats.Writes.Add(t.Written)
 	if verb := t.Utility.Tx.Verb; t.Kind != router.Set && (t.Kind != router.Tx || verb != router.Begin && verb != router.Commit) {
 		s.rounds.statements++
+		s.rounds.cost += s.weightOf(t, sql)
 	}
+}
+
+// weightOf returns the weight that a statement has on a shard, where only its tag is known.
+func (s *runner) weightOf(t *router.Template, sql string) int64 {
+	if t.Kind == router.Execute {
+		if p := s.names.prepared[t.Utility.Prepare.Name]; p != nil {
+			t, sql = p.template, p.sql
+		}
+	}
+	if !t.Traits.Write || t.DDL != nil {
+		return weight.Read
+	}
+	return wire.TagWeight(emptyTag(sql, s.params.Env.StdStrings))
 }
 
 // noteHeat counts a statement that has just been routed to its shards, for the figures of hot keys and slow statements.
