@@ -73,12 +73,17 @@ func TestEntriesWithoutRowsChangeNothing(t *testing.T) {
 	k, random := newNamesKit(t), pgtest.Random(t)
 	c, plain := k.connect(), k.plain()
 	var history []string
+	lasting := false
 	// A row may violate two constraints, and the shards check foreign keys first.
 	alike := strings.NewReplacer("23503", "23505", "T E", "E", "2 E", "E", "2 n E", "E", "2 T E", "E")
 	same := func(forms ...string) (failed bool) {
 		sql, asking := k.anyOf(random, forms...), askings[random.IntN(2)]
 		history = append(history, sql)
 		got, want := c.roundTrip(asking.messages(sql)...), plain.roundTrip(asking.messages(sql)...)
+		if strings.Contains(want, "E:23503") && lasting { // an old snapshot cannot tell that a parent has no entry
+			got = strings.Replace(got, "E:40001", "E:23503", 1)
+		}
+		lasting = strings.Contains(sql, "ISOLATION") || lasting && !strings.HasSuffix(want, "Z:I")
 		if alike.Replace(got) != alike.Replace(want) {
 			t.Fatalf("%s\n%s = %s (%s), want %s", strings.Join(history[max(0, len(history)-40):], ";\n"), asking.name, got, c.detail, want)
 		}

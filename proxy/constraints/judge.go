@@ -41,11 +41,14 @@ func (s *Settler) sweepOf(ctx context.Context, name string) (*globalindex.Sweep,
 // judgeRivals returns the rivals of w with their states, after their writers have ended. The service user looks where the transaction cannot see.
 func (s *Settler) judgeRivals(ctx context.Context, sweep globalindex.Sweep, w *entryWrite) ([]*globalindex.Stored, error) {
 	outside, current := sweep, s.params.Modes().Isolation == parameters.ReadCommitted
-	if outside.Ask = s.askOutside(sweep.Snap); !current {
-		sweep = outside
+	outside.Ask = s.askOutside(sweep.Snap)
+	list, err := s.readRivals(ctx, &sweep, w)
+	if !current && err == nil {
+		own := globalindex.Only(list, globalindex.Live)
+		list, err = s.readRivals(ctx, &outside, w)
+		sweep, list = outside, append(list, own...)
 	}
 	sweep.Await = s.askWithin
-	list, err := s.readRivals(ctx, &sweep, w)
 	if err == nil && (current || !s.open.relocated || sweep.Table.Colocation == nil) { // else the committed entries of parents lead to the wrong shard
 		err = sweep.Check(ctx, list)
 	}

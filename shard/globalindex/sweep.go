@@ -26,7 +26,7 @@ type Sweep struct {
 	Snap   *topology.Snapshot
 	Secret fence.Secret
 
-	Ask   Asker // must take a new snapshot for each call
+	Ask   Asker // for Check, it must take a new snapshot for each call
 	Await Asker // asks for rows within a client's transaction, and waits for their writers; nil: Ask asks, as the service user, and does not wait
 }
 
@@ -80,16 +80,19 @@ func (s *Sweep) Run(ctx context.Context, entries []string) (removed int, busy []
 	return removed, busy, err
 }
 
-// Read returns the stored entries that have the values of some entries.
+// Read returns the stored entries that have the values of some entries. Above READ COMMITTED, those of Ask's own transaction are Live.
 func (s *Sweep) Read(ctx context.Context, entries []string) (list []*Stored, err error) {
 	items := make([]item, len(entries))
 	for i, e := range entries {
 		items[i] = item{text: e, hash: topology.HashInt(placeOf(e))}
 	}
 	err = s.each(ctx, s.Ask, s.Entries(), "read", items, func(of item, answer, version string) {
-		if answer == "busy" {
+		switch answer {
+		case "busy":
 			list = append(list, &Stored{Entry: of.text, State: Busy})
-		} else {
+		case "own":
+			list = append(list, &Stored{Entry: entryIn(version), State: Live})
+		default:
 			list = append(list, &Stored{Entry: entryIn(version), State: Unknown, SameKey: answer == "same key", version: version})
 		}
 	})
@@ -117,25 +120,25 @@ func Any(list []*Stored, state State) bool {
 	return slices.ContainsFunc(list, func(e *Stored) bool { return e.State == state })
 }
 
-// only returns the entries with a state.
-func only(list []*Stored, state State) []*Stored {
+// Only returns the entries with a state.
+func Only(list []*Stored, state State) []*Stored {
 	return slices.DeleteFunc(slices.Clone(list), func(e *Stored) bool { return e.State != state })
 }
 
 // Check asks the shards of the rows for the state of the entries that are Unknown. After an error the states mean nothing.
 func (s *Sweep) Check(ctx context.Context, list []*Stored) error {
 	if s.Await != nil {
-		return s.check(ctx, s.Await, "await", only(list, Unknown))
+		return s.check(ctx, s.Await, "await", Only(list, Unknown))
 	}
-	if err := s.check(ctx, s.Ask, "check", only(list, Unknown)); err != nil {
+	if err := s.check(ctx, s.Ask, "check", Only(list, Unknown)); err != nil {
 		return err
 	}
-	return s.check(ctx, s.Ask, checkAsCaller, only(list, Unknown))
+	return s.check(ctx, s.Ask, checkAsCaller, Only(list, Unknown))
 }
 
 // Look is Check by the snapshot of Ask, which waits for the writers. That snapshot may be old, so Remove must not follow.
 func (s *Sweep) Look(ctx context.Context, list []*Stored) error {
-	return s.check(ctx, s.Ask, "look", only(list, Unknown))
+	return s.check(ctx, s.Ask, "look", Only(list, Unknown))
 }
 
 // checkAsCaller is the action that uses the rights of the service user, who may bypass the row level security that binds the table's owner.
@@ -154,7 +157,7 @@ func (s *Sweep) check(ctx context.Context, ask Asker, action string, list []*Sto
 	if err != nil {
 		return err
 	}
-	list = slices.DeleteFunc(only(list, Stale), func(e *Stored) bool { return before[e] == "" })
+	list = slices.DeleteFunc(Only(list, Stale), func(e *Stored) bool { return before[e] == "" })
 	_, after, err := s.locate(ctx, list)
 	for _, e := range list {
 		if before[e] != after[e] { // a parent may have taken the row to another shard
@@ -214,7 +217,7 @@ func (s *Sweep) locate(ctx context.Context, list []*Stored) (rows []item, way ma
 // Remove removes the entries that are Stale, unless they have changed since Read, and returns how many it has removed.
 func (s *Sweep) Remove(ctx context.Context, list []*Stored) (removed int, err error) {
 	var items []item
-	for _, e := range only(list, Stale) {
+	for _, e := range Only(list, Stale) {
 		items = append(items, item{e, e.version, topology.HashInt(placeOf(e.Entry))})
 	}
 	err = s.each(ctx, s.Ask, s.Entries(), "remove", items, func(of item, answer, _ string) {

@@ -117,7 +117,8 @@ BEGIN
 			WHERE shardproxy_place = shardproxy_given.shardproxy_place AND shardproxy_entry *= shardproxy_given RETURNING shardproxy_at, '', '';
 			CONTINUE;
 		ELSIF $1 = 'read' THEN
-			RETURN QUERY SELECT shardproxy_at, CASE WHEN e.shardproxy_key IS NOT DISTINCT FROM shardproxy_given.shardproxy_key THEN 'same key' ELSE '' END, concat(e.xmin, ROW(e.*))
+			RETURN QUERY SELECT shardproxy_at, CASE WHEN current_setting('transaction_isolation') !~ '^read' AND age(e.xmin) <= 0 THEN 'own'
+				WHEN e.shardproxy_key IS NOT DISTINCT FROM shardproxy_given.shardproxy_key THEN 'same key' ELSE '' END, concat(e.xmin, ROW(e.*))
 			FROM %1$s e WHERE e.shardproxy_place = shardproxy_given.shardproxy_place AND %4$s;
 			CONTINUE;
 		END IF;
