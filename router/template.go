@@ -96,6 +96,8 @@ type Habits struct {
 
 	// Identifies says whether it pays to ask for the transaction's id behind this write. It misses if a later report gives the id anyway.
 	Identifies Odds
+
+	repeats repeats
 }
 
 // Habits returns the statement's habits, which hold for all lengths of a long list.

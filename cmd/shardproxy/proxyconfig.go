@@ -63,7 +63,7 @@ func liveConfig(c *config.Config, toClients *wire.ServerTLS) (*cluster.Live, err
 			Statements: c.Pool.PreparedStatements, Failover: c.Pool.FailoverTimeout.Duration, Awaiting: c.Pool.FailoverWaiting,
 		},
 		MessageBytes: c.Limits.MessageBytes, QueryBytes: c.Limits.QueryBytes, PreparedStatements: c.Limits.PreparedStatements,
-		FinishBytes: c.Limits.FinishBytes, FinishRows: c.Limits.FinishRows, FinishMemory: c.Limits.FinishMemory,
+		FinishBytes: c.Limits.FinishBytes, FinishRows: c.Limits.FinishRows, FinishMemory: c.Limits.FinishMemory, PrepareThreshold: c.Pool.PrepareThreshold,
 		Scatters: cluster.ScatterLimits{
 			Shards: c.Limits.MaxShards, Running: c.Limits.MaxScatters, Waiting: c.Limits.ScattersWaiting,
 			Wait: c.Limits.ScatterTimeout.Duration, Keyed: keyed,

@@ -345,6 +345,7 @@ func (k *checker) pool(p *Pool) {
 	k.optional("pool.failover_timeout", p.FailoverTimeout)
 	k.between("pool.failover_waiting", p.FailoverWaiting, 1, maxCount)
 	k.between("pool.prepared_statements", p.PreparedStatements, 1, maxCount)
+	k.between("pool.prepare_threshold", p.PrepareThreshold, 0, maxCount)
 }
 
 func (k *checker) limits(l *Limits) {

@@ -129,6 +129,7 @@ type Pool struct {
 	FailoverTimeout    Duration `toml:"failover_timeout"`
 	FailoverWaiting    int      `toml:"failover_waiting"`
 	PreparedStatements int      `toml:"prepared_statements"`
+	PrepareThreshold   int      `toml:"prepare_threshold"`
 }
 
 // Limits bound the resources that one client or statement can take.

@@ -42,6 +42,7 @@ func Default() *Config {
 			FailoverTimeout:    Duration{time.Minute}, // Patroni's ttl of 30 s, its next check 10 s later, and a promotion
 			FailoverWaiting:    5000,                  // each takes about 30 KB, with a statement of usual size
 			PreparedStatements: 500,                   // a plan that PostgreSQL keeps takes tens of KB
+			PrepareThreshold:   100,                   // each backend plans a statement five times before it keeps a plan
 		},
 		Limits: Limits{
 			MessageBytes:        MessageMax,

@@ -51,6 +51,7 @@ const keys = `
 	pool.failover_timeout       live
 	pool.failover_waiting       live
 	pool.prepared_statements    live
+	pool.prepare_threshold      live
 	limits.message_bytes        live
 	limits.query_bytes          live
 	limits.parser_tokens        restart

@@ -103,7 +103,7 @@ const policy = `
 	shard/fence shard/globalindex shard/marker topology/inspect proxy/lane proxy/clients proxy/attempt proxy/parameters      < proxy/branch
 	proxy/quota proxy/replicas                                                                                               < proxy/branch
 	router topology wire proxy/backend proxy/cluster proxy/execute proxy/output proxy/rowbuf shard/fence proxy/lane          < proxy/fanout
-	proxy/clients proxy/attempt proxy/branch                                                                                 < proxy/fanout
+	proxy/clients proxy/attempt proxy/parameters proxy/branch                                                                < proxy/fanout
 	router topology wire proxy/backend proxy/cluster proxy/output proxy/transaction shard/globalindex proxy/lane             < proxy/settings
 	proxy/clients proxy/attempt proxy/parameters proxy/replicas proxy/branch proxy/fanout                                    < proxy/settings
 	router topology wire proxy/backend proxy/cluster proxy/execute proxy/sequence proxy/transaction shard/fence              < proxy/locate

@@ -115,6 +115,7 @@ type Live struct {
 	MessageBytes       int // longest message of a client
 	QueryBytes         int // longest text of a statement
 	PreparedStatements int // of one session
+	PrepareThreshold   int // a simple Query that has come so often is prepared on the shards; 0: never
 	FinishBytes        int // how many bytes of rows a statement may collect from several shards; 0: no limit
 	FinishRows         int // how many rows it may collect; 0: no limit
 	FinishMemory       int // how many bytes of one subplan's rows it keeps in memory

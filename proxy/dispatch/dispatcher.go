@@ -99,7 +99,7 @@ func (s *Dispatcher) Run(ctx context.Context, r Routed, out *execute.Sink) error
 // RunOnRemembered is Run for a statement whose one shard may be the wrong one.
 func (s *Dispatcher) RunOnRemembered(ctx context.Context, r Routed) error {
 	f := s.statementOf(r.Template, r.Shards, r.SQL, r.Bound).AsWritten(r.Shards[0])
-	f.Heads, f.Effect = !s.stmt.Extended, effectOf(r.Template)
+	f.Heads, f.Effect, f.Template = !s.stmt.Extended, effectOf(r.Template), r.Template
 	return s.constraints.RunRecalled(ctx, r.Template, f)
 }
 

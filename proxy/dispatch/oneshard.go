@@ -13,7 +13,7 @@ import (
 // id behind a write, and the numbers that it draws from sequences.
 func (s *Dispatcher) RunPlanOn(ctx context.Context, shard topology.ShardID, t *router.Template, sql string) error {
 	if s.constraints.IsListening() || s.locate.WatchesOne(t, s.stmt.Attempt.Try.Runs) {
-		return s.RunReporting(ctx, t, execute.Fragment{Shard: shard, SQL: sql})
+		return s.RunReporting(ctx, t, execute.Fragment{Shard: shard, SQL: sql, Template: t})
 	}
 	b, err := s.branches.ClaimOne(ctx, shard)
 	if err != nil {
@@ -22,9 +22,9 @@ func (s *Dispatcher) RunPlanOn(ctx context.Context, shard topology.ShardID, t *r
 	identifies := b.Begun && s.tx.WantIdentity(b, t)
 	s.BeforeNumbers(b, t)
 	if identifies {
-		return s.fanout.QueryAndIdentify(b, sql)
+		return s.fanout.QueryAndIdentify(b, t, sql)
 	}
-	return s.fanout.Query(b, sql, t.Traits.Write && !t.Traits.Private)
+	return s.fanout.Query(b, t, sql, t.Traits.Write && !t.Traits.Private)
 }
 
 // RunReporting runs a statement on one shard as it is, and then settles its entries. Before that it reserves numbers for the shard if a function needs some.

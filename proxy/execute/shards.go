@@ -142,6 +142,8 @@ type Fragment struct {
 	Shard topology.ShardID
 	SQL   string // without Prepared: the text, which has no parameters
 
+	Template *router.Template // set if SQL is a whole statement for one shard, which may then be prepared there
+
 	Prepared *backend.Statement
 	Bind     []byte // the Rest of the Bind message; nil: Prepared is only parsed, which takes its locks
 	Heads    bool   // the sink gets the shard's RowDescription

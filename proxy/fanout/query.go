@@ -7,6 +7,7 @@ import (
 	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/branch"
 	"shardproxy/proxy/lane"
+	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -17,11 +18,11 @@ func (s *Sender) RunOn(ctx context.Context, shard topology.ShardID, sql string, 
 	if err != nil {
 		return err
 	}
-	return s.Query(b, sql, write)
+	return s.Query(b, nil, sql, write)
 }
 
-// Query sends a branch a simple Query of the client, and passes the answer on.
-func (s *Sender) Query(b *branch.Branch, sql string, write bool) error {
+// Query sends a branch a simple Query of the client, and passes the answer on. t is its plan, or nil.
+func (s *Sender) Query(b *branch.Branch, t *router.Template, sql string, write bool) error {
 	if write && !s.branches.IsConnected(b) {
 		return b.Lose(branch.ErrClosedIdle)
 	}
@@ -33,7 +34,7 @@ func (s *Sender) Query(b *branch.Branch, sql string, write bool) error {
 	if alone && attempt.MayCommit(sql) {
 		s.stmt.BarRerun()
 	}
-	b.Query(sql, lane.QueryReply)
+	s.queueText(b, t, sql)
 	err := b.Receive()
 	if alone && err == nil { // it has committed
 		s.round.Bar()
@@ -45,10 +46,10 @@ func (s *Sender) Query(b *branch.Branch, sql string, write bool) error {
 }
 
 // QueryAndIdentify is Query for a write, with branch.Transaction.AskIdentity behind it.
-func (s *Sender) QueryAndIdentify(b *branch.Branch, sql string) error {
+func (s *Sender) QueryAndIdentify(b *branch.Branch, t *router.Template, sql string) error {
 	b.Writes(s.stmt.Args.Keys)
 	s.stmt.BeginAnswer()
-	b.Query(sql, lane.QueryReply)
+	s.queueText(b, t, sql)
 	if err := b.ReceiveAhead(func() { s.tx.AskIdentity(b) }); err != nil {
 		return s.Abandon([]*branch.Branch{b}, err)
 	}

@@ -10,6 +10,8 @@ import (
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/lane"
 	"shardproxy/proxy/output"
+	"shardproxy/proxy/parameters"
+	"shardproxy/router"
 	"shardproxy/topology"
 	"shardproxy/wire"
 )
@@ -21,15 +23,17 @@ type Sender struct {
 	client   *clients.Client
 	round    *attempt.Round
 	stmt     *attempt.Statement
+	params   *parameters.Parameters
 	branches *branch.Set
 	tx       *branch.Transaction
 
-	merges int // how many statements were merged: each one's portals get a new name
+	merges  int            // how many statements were merged: each one's portals get a new name
+	scratch router.Scratch // of queueText
 }
 
 // New returns the Sender of a session.
-func New(client *clients.Client, round *attempt.Round, stmt *attempt.Statement, branches *branch.Set) *Sender {
-	return &Sender{cluster: client.Cluster, out: &client.Out, client: client, round: round, stmt: stmt, branches: branches, tx: branches.Tx}
+func New(client *clients.Client, round *attempt.Round, stmt *attempt.Statement, params *parameters.Parameters, branches *branch.Set) *Sender {
+	return &Sender{cluster: client.Cluster, out: &client.Out, client: client, round: round, stmt: stmt, params: params, branches: branches, tx: branches.Tx}
 }
 
 // Queue adds a part to the output for its shard: see dispatch.
@@ -48,6 +52,8 @@ func (s *Sender) Queue(b *branch.Branch, p execute.Fragment, first, rows bool) {
 		}
 	case !rows:
 		b.Query(p.SQL, lane.QueryTag)
+	case first && b.Begun: // the caller may send more behind it
+		s.queueText(b, p.Template, p.SQL)
 	case first:
 		b.Query(p.SQL, lane.QueryReply)
 	default:

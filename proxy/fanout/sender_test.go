@@ -39,7 +39,7 @@ func TestReportError(t *testing.T) {
 	} {
 		s, what, code := branchtest.NewSession(t, shared), fmt.Sprintf("ReportError(%v): ", c.err), ""
 		s.Control("BEGIN")
-		branchtest.Expect(t, what+"ends the session", New(s.Client, s.Round, s.Stmt, s.Set).ReportError(c.err) != nil, c.ends)
+		branchtest.Expect(t, what+"ends the session", New(s.Client, s.Round, s.Stmt, s.Params, s.Set).ReportError(c.err) != nil, c.ends)
 		branchtest.Expect(t, what+"the transaction has failed", s.Tx.Failed, !c.ends)
 		if body := s.Flush().Last('E'); body != nil {
 			e, err := wire.DecodeError(body)

@@ -71,6 +71,7 @@ func (l *Lane) Lose(err error) error {
 func (l *Lane) dropToSync() error {
 	l.Failed = true
 	l.Conn.Unnamed = 0
+	l.skipRepeated()
 	for l.Pending() {
 		if l.expect[l.next].endsReady() {
 			break

@@ -59,6 +59,8 @@ type Lane struct {
 	closing []string             // names of statements whose CloseComplete is owed, oldest first
 	front   *Stream              // takes the rows of executeMerged
 
+	repeated *repeatedQuery // of the owed answer to QueryPrepared, or nil
+
 	notices     bool         // see ReceiveNoticed
 	copied      func([]byte) // see EndCopy
 	unnamed     unnamedPortal
@@ -73,6 +75,8 @@ type owedAnswer struct {
 	late  bool           // see DelayHead
 	head  []byte         // the delayed RowDescription, until the first row or the tag
 	into  *rowbuf.Buffer // takes the rows of executeCollect; nil: they are dropped
+
+	repeated bool // see Lane.repeated
 }
 
 // Attach connects a new lane with its session.

@@ -39,7 +39,7 @@ func (l *Lane) Query(sql string, r Reply) {
 		l.Sync()
 	}
 	sql, timed := l.withTime(sql)
-	l.Conn.SetAppended(wire.AppendQuery(l.Conn.Append(), sql))
+	l.appendBehind(func(dst []byte) []byte { return wire.AppendQuery(dst, sql) })
 	l.Await(r)
 	l.last().timed = timed
 	l.Conn.Unnamed = 0
@@ -83,7 +83,7 @@ func (l *Lane) ReadyToPush() bool {
 func (l *Lane) send(build func(dst []byte) []byte) {
 	l.closeStray()
 	n := l.Conn.Unsent()
-	l.Conn.SetAppended(build(l.Conn.Append()))
+	l.appendBehind(build)
 	l.undrain += l.Conn.Unsent() - n
 	l.Synced, l.pushed = false, false
 }

@@ -93,6 +93,11 @@ func (l *Lane) answer() (failed error) {
 			return l.Lose(err)
 		}
 	}
+	if l.expect[l.next].repeated {
+		if asText, err := l.answerRepeated(dst); !asText {
+			return err
+		}
+	}
 	for {
 		typ, err := l.forward(dst, stop)
 		if err != nil {
@@ -112,8 +117,7 @@ func (l *Lane) answer() (failed error) {
 		case broken != nil:
 			return l.Lose(broken)
 		case typ == 'Z':
-			l.Conn.Status, l.Void, l.Failed = m[5], false, l.Failed && !l.Synced
-			l.pop()
+			l.takeReady(m)
 			return failed
 		case typ == 'E':
 			if failed = cmp.Or(l.takeError(m, want), ErrSent); !l.Pending() { // the lane is lost
@@ -137,6 +141,12 @@ func (l *Lane) answer() (failed error) {
 			return err
 		}
 	}
+}
+
+// takeReady takes ReadyForQuery, which ends an answer.
+func (l *Lane) takeReady(m []byte) {
+	l.Conn.Status, l.Void, l.Failed = m[5], false, l.Failed && !l.Synced
+	l.pop()
 }
 
 // forward passes messages to dst up to one of the types in stop, with a delayed RowDescription before the first row or the tag.

@@ -46,6 +46,7 @@ type Values struct {
 	Foreign  bool              // client_encoding is not the server's encoding: the proxy cannot hash text keys beyond ASCII
 
 	OwnSnapshots bool // SnapshotSetting lets each shard take its snapshot by itself
+	SteersPlans  bool // the session has a setting such as enable_seqscan, which a kept plan would ignore
 
 	Temporaries *topology.Temporaries // the session's temporary objects, nil for none
 
@@ -88,6 +89,9 @@ func (s *Parameters) Apply(settings *backend.Settings) {
 	s.Foreign = client != server && client != "SQL_ASCII" && server != "SQL_ASCII"
 	s.client.MinMessages = strings.ToLower(s.valueIn(seen, "client_min_messages"))
 	s.OwnSnapshots = s.valueIn(seen, SnapshotSetting) == "shard"
+	s.SteersPlans = slices.ContainsFunc(seen.All(), func(e backend.Setting) bool {
+		return strings.HasPrefix(e.Name, "enable_") || strings.HasSuffix(e.Name, "_cost") || e.Name == "plan_cache_mode"
+	})
 	s.Env = s.cluster.Envs.Of(s.Defaults, seen, s.client.User.Name, s.Bound != topology.NoShard)
 	if s.Temporaries != nil {
 		s.Env = s.cluster.Envs.Holding(s.Env, s.Temporaries)

@@ -62,7 +62,7 @@ func newSession(sessions *Sessions, client *clients.Client) *clientSession {
 	s.reads = replicas.New(client, block, s.round, s.stmt, s.params, s.quota)
 	s.branches = branch.NewSet(client, block, s.round, s.stmt, s.params, s.quota, s.reads, observer{s})
 	s.tx = s.branches.Tx
-	s.fanout = fanout.New(client, s.round, s.stmt, s.branches)
+	s.fanout = fanout.New(client, s.round, s.stmt, s.params, s.branches)
 	s.settings = settings.New(client, s.round, s.params, s.reads, s.branches, s.fanout)
 	s.numbers = new(sequence.For(s.sequences))
 	s.locate = locate.New(client, s.stmt, s.params, s.reads, s.branches, s.fanout, s.numbers, func() bool { return s.constraints.LacksParents() })

@@ -26,7 +26,7 @@ type session struct {
 
 func logIn(t *testing.T, c *cluster.Cluster, base *backend.Settings) (session, error) {
 	s := branchtest.NewSession(t, c)
-	keeper := New(s.Client, s.Round, s.Params, s.Reads, s.Set, fanout.New(s.Client, s.Round, s.Stmt, s.Set))
+	keeper := New(s.Client, s.Round, s.Params, s.Reads, s.Set, fanout.New(s.Client, s.Round, s.Stmt, s.Params, s.Set))
 	return session{s, t, keeper}, keeper.LogIn(t.Context(), base)
 }
 
