@@ -113,9 +113,11 @@ func TestRepeatedQueryAfterUnknownChange(t *testing.T) {
 		"INSERT INTO notes (user_id, n) VALUES (#, 1) RETURNING *",
 		"UPDATE notes SET at = '2020-01-01 12:00+05' WHERE user_id = #",
 		"SELECT * FROM notes WHERE user_id = # ORDER BY id",
+		"UPDATE notes SET n = 2 WHERE user_id = #",
+		"DELETE FROM notes WHERE user_id = # AND n = 3 RETURNING *",
 	}
 	inBlock := slices.Concat([]string{"BEGIN", "INSERT INTO audited VALUES (#)"}, statements, []string{"COMMIT"})
-	for i, change := range []string{"ADD a int", "ADD b int", "ALTER at TYPE timestamptz", "ALTER at TYPE text", "RENAME at TO gone"} {
+	for i, change := range []string{"ADD a int", "ADD b int, ALTER n TYPE numeric", "ALTER at TYPE timestamptz", "ALTER at TYPE text", "RENAME at TO gone"} {
 		compare(statements...)
 		for _, db := range append(shardDatabases(), "plain") {
 			k.pg.Exec(t, db, "ALTER TABLE notes "+change)
@@ -133,7 +135,9 @@ func TestRepeatedQueryIsCanceled(t *testing.T) {
 	compare(sql, "BEGIN", "SAVEPOINT a")
 	holder.query("BEGIN; LOCK notes")
 	c.send(&pgproto3.Query{String: sql})
-	waitFor(t, "the statement waits", func() bool { return k.count(0, "SELECT 1 FROM pg_locks WHERE NOT granted") > 0 && k.running("user_id = $1") == 1 })
+	waitFor(t, "the statement waits", func() bool {
+		return k.count(0, "SELECT 1 FROM pg_locks WHERE NOT granted") > 0 && k.running("user_id = $1") == 1
+	})
 	k.cancel(c)
 	if got, want := c.answer("Z"), "E:57014 Z:E"; got != want {
 		t.Errorf("the canceled statement got %s, want %s", got, want)

@@ -26,6 +26,7 @@ type Parameterised struct {
 	// TypeCheck is a query of the columns from which the server infers types, or "". SQL is outdated once the result of that query has other types.
 	TypeCheck string
 	Writes    bool
+	Fragile   bool // it has columns or inferred types, so its Bind may fail where the text would not, or with another error
 
 	form *repeatedForm
 }
@@ -70,6 +71,7 @@ func (t *Template) Parameterise(schema *topology.Schema, env *Env, sql string, t
 		}
 		if form.key == string(sc.Key) {
 			p, ok = form.fill(sql, sc.Literals)
+			p.Fragile = p.Fragile || t.Traits.Returns
 			return p, ok && form.count(p.SQL, calls, threshold)
 		}
 	}
@@ -112,6 +114,7 @@ func (f *repeatedForm) fill(sql string, literals []Literal) (Parameterised, bool
 			return p, false
 		}
 		p.Values, p.Types = append(p.Values, value), binary.BigEndian.AppendUint32(p.Types, oid)
+		p.Fragile = p.Fragile || oid == 0
 		text.WriteString(sql[from:l.Start])
 		text.WriteByte('$')
 		text.WriteString(strconv.Itoa(len(p.Values)))

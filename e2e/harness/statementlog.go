@@ -161,6 +161,8 @@ func (l *StatementLog) parse(s *serverLog, entry string, visit func(Statement)) 
 	switch {
 	case failed && text == s.last[process]:
 		return // counted when it began
+	case strings.HasSuffix(message, " shardproxy_bind\n"):
+		return // the savepoint around the Bind of a repeated statement, which the proxy's counters take as a part of that statement
 	case failed: // in Parse or Bind
 	case strings.HasPrefix(message, "LOG:  execute fetch from "):
 		return

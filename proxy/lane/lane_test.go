@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -123,6 +124,14 @@ var receiveCases = []struct {
 		l.Query(twoRows, QueryReply)
 		l.SetBlock(false)
 	}, result{err: "42703"}},
+	{"a prepared Query behind a failed BEGIN is parsed again", func(l *Lane) {
+		l.SetBlock(true)
+		l.Execute(failing)
+		l.QueryPrepared(twoRows, "q", router.Parameterised{SQL: twoRows})
+		l.SetBlock(false)
+		l.Receive()
+		l.QueryPrepared(twoRows, "q", router.Parameterised{SQL: twoRows})
+	}, result{client: "TDDC"}},
 	{"a statement is parsed once", func(l *Lane) { forClient(l, "a", twoRows); forClient(l, "a", twoRows) }, result{client: "12DDC12DDC"}},
 	{"an ignored Parse is sent again", func(l *Lane) {
 		l.Execute(failing)
@@ -198,5 +207,20 @@ func TestRestorePosition(t *testing.T) {
 		if text.Restore(&e); e.Position != want {
 			t.Errorf("Restore(position %d) = %d, want %d", sent, e.Position, want)
 		}
+	}
+}
+
+func TestPreparedQueryCountsAsOneStatement(t *testing.T) {
+	var completed atomic.Int64
+	types := withLane(t, newShard(t), func(l *Lane) {
+		l.Conn.Completed = &completed
+		l.Query("BEGIN", QueryHidden)
+		l.SetBlock(true)
+		l.QueryPrepared(twoRows, "q", router.Parameterised{SQL: twoRows})
+		l.Receive()
+		l.QueryNow("COMMIT")
+	})
+	if types != "TDDC" || completed.Load() != 1 {
+		t.Errorf("the client got %q of %d statements, want TDDC of one", types, completed.Load())
 	}
 }

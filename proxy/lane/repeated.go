@@ -32,6 +32,7 @@ type repeatedQuery struct {
 	replay               []byte // the Query, and all messages that the lane was sent behind it
 
 	inBlock      bool
+	savepoint    bool
 	undoable     bool   // an error now leaves the transaction as it was
 	descriptions int    // how many are still to come
 	tag          []byte // waits for ReadyForQuery: a Query gives no tag if its commit fails
@@ -68,7 +69,7 @@ func (q *repeatedQuery) appendMessages(dst []byte, conn *backend.Conn) []byte {
 			conn.Restore(q.statement.Name) // if there is room for only one
 		}
 	}
-	if q.inBlock {
+	if q.savepoint = q.inBlock && (parses || q.Fragile); q.savepoint {
 		dst = appendCommand(dst, "", "SAVEPOINT "+bindSavepoint)
 	}
 	if parses {
@@ -79,7 +80,7 @@ func (q *repeatedQuery) appendMessages(dst []byte, conn *backend.Conn) []byte {
 	if dst = wire.AppendBind(dst, "", q.statement.Name, BindTexts(q.Values...)); checks { // Bind has locked the tables
 		dst = wire.AppendDescribe(dst, 'S', q.typeCheck.Name)
 	}
-	if q.inBlock {
+	if q.savepoint {
 		dst = wire.AppendClose(appendCommand(dst, releasePortal, "RELEASE "+bindSavepoint), 'P', releasePortal)
 	}
 	if dst = wire.AppendExecute(wire.AppendDescribe(dst, 'P', ""), "", 0); q.inBlock {
@@ -110,8 +111,12 @@ func (l *Lane) answerRepeated(dst wire.Sink) (asText bool, failed error) {
 		if err != nil {
 			return false, l.StreamError(err)
 		}
+		counter := l.Conn.Completed
+		if typ == 'C' && q.descriptions > 0 { // the savepoint counts as a part of its statement
+			l.Conn.Completed = nil
+		}
 		m, err := l.Conn.Next(rowMax(typ))
-		if err != nil {
+		if l.Conn.Completed = counter; err != nil {
 			return false, l.Lose(err)
 		}
 		switch runs := q.descriptions == 0; {
@@ -177,7 +182,7 @@ func (q *repeatedQuery) judgeError(conn *backend.Conn, m []byte) []byte {
 func (l *Lane) sendAsText(q *repeatedQuery) error {
 	q.Failed()
 	out, status := wire.AppendEmpty(l.Conn.Append(), 'S'), byte('I')
-	if q.inBlock {
+	if q.savepoint {
 		out, status = wire.AppendQuery(out, "ROLLBACK TO "+bindSavepoint+"; RELEASE "+bindSavepoint), 'T'
 	}
 	l.Conn.SetAppended(wire.AppendQuery(out, "")) // its EmptyQueryResponse marks the end
