@@ -98,6 +98,30 @@ func (k *kit) moveOf(from, to int) topology.Change {
 	return nil
 }
 
+// TestLeaseIsRenewedLate: a lone statement uses most of a lease, and a transaction begins with at least half of one.
+func TestLeaseIsRenewedLate(t *testing.T) {
+	k := newKit(t)
+	c, read := k.connect(), "SELECT FROM t WHERE user_id = "+itoa(k.keyOn(1, 0))
+	cost := func(sql string, percent time.Duration) int64 {
+		statements, _ := k.leastCost(func(int) {
+			k.lease(time.Now().Add(-topology.LeaseTime * percent / 100))
+			for one := range strings.SplitSeq(sql, ";") {
+				c.does(one)
+			}
+		})
+		return statements
+	}
+	for _, test := range []struct {
+		sql      string
+		percent  time.Duration
+		renewals int64
+	}{{read, 51, 0}, {read, 91, 1}, {"BEGIN;" + read + ";COMMIT", 51, 1}} {
+		if got := cost(test.sql, test.percent) - cost(test.sql, 0); got != test.renewals {
+			t.Errorf("%s after %d %% of the lease: %d renewals, want %d", test.sql, test.percent, got, test.renewals)
+		}
+	}
+}
+
 // expire makes all leases as old as they may be.
 func (k *kit) expire() { k.lease(time.Now().Add(-2 * topology.LeaseTime)) }
 

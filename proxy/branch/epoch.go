@@ -95,7 +95,11 @@ func (s *Map) stamp(b *Branch) error {
 	if s.client.Routes.Snap.MayHandOver(b.Shard) {
 		most = topology.HandoverLeaseTime
 	}
-	if age := replicas.LeaseAge(lease, time.Now()); age > most || age > most/2 && outside && pool.Renew() {
+	renewAfter := most * 9 / 10 // late, because each of many shards gets only a few statements for one lease
+	if s.tx.Open {              // its later statements should not have to ask
+		renewAfter = most / 2
+	}
+	if age := replicas.LeaseAge(lease, time.Now()); age > most || age > renewAfter && outside && pool.Renew() {
 		var err error
 		if lease, err = s.askFence(b, lease); err != nil {
 			return err
