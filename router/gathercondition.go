@@ -96,7 +96,8 @@ func (f *Gather) replaceCondition(sql string, where Span) *Gather {
 	}
 	if m := f.merge; m != nil {
 		own.setMerge(&Merge{
-			From: m.From.replaceCondition(sql, where), Keys: m.Keys, Distinct: m.Distinct, Limits: m.Limits, Unfit: m.Unfit, Kept: Kept{shared: &m.Kept},
+			From: m.From.replaceCondition(sql, where), Keys: m.Keys, Distinct: m.Distinct, Limits: m.Limits, Plain: m.Plain,
+			Unfit: m.Unfit, Kept: Kept{shared: &m.Kept},
 		})
 	}
 	if f.raw != nil {

@@ -2,6 +2,7 @@ package router
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -15,13 +16,36 @@ import (
 // result, with the sort keys as their first columns.
 type Merge struct {
 	From     *Scan
-	Keys     []SortKey // of its first columns
-	Distinct int       // how many of the keys make a row distinct; 0: duplicates are kept
-	Limits   Text      // a query for LIMIT and OFFSET as int8, empty if the statement has neither
+	Keys     []SortKey    // of its first columns
+	Distinct int          // how many of the keys make a row distinct; 0: duplicates are kept
+	Limits   Text         // a query for LIMIT and OFFSET as int8, empty if the statement has neither
+	Plain    []PlainLimit // LIMIT and OFFSET; nil if one of them is an expression
 
 	Otherwise *Gather      // runs if the proxy cannot merge the rows
 	Unfit     *atomic.Bool // the order is one that the proxy does not know; shared by all texts of a Template
 	Kept
+}
+
+// PlainLimit is a LIMIT or OFFSET that no shard has to compute.
+type PlainLimit struct {
+	Param int // number of the statement's parameter, from 1; 0: it is Value
+	Value int64
+}
+
+// plainLimits returns Merge.Plain.
+func plainLimits(s *pg.SelectStmt) []PlainLimit {
+	limits := []PlainLimit{{Value: math.MaxInt64}, {}}
+	for i, n := range []*pg.Node{s.LimitCount, s.LimitOffset} {
+		switch number := n.GetAConst().GetIval(); {
+		case n.GetParamRef() != nil:
+			limits[i].Param = int(n.GetParamRef().Number)
+		case number != nil && number.Ival >= 0:
+			limits[i].Value = int64(number.Ival)
+		case n != nil:
+			return nil
+		}
+	}
+	return limits
 }
 
 // SortKey is a member of ORDER BY.
@@ -33,7 +57,7 @@ func (b *finalStepper) merge() *Merge {
 	if b.a.part != nil || b.s.LimitOption == pg.LimitOption_LIMIT_OPTION_WITH_TIES || distinct && len(b.s.SortClause) == 0 {
 		return nil
 	}
-	m := &Merge{Unfit: new(atomic.Bool)}
+	m := &Merge{Unfit: new(atomic.Bool), Plain: plainLimits(b.s)}
 	pull := proto.Clone(b.s).(*pg.SelectStmt)
 	pull.SortClause, pull.TargetList = nil, nil
 	for _, n := range b.s.SortClause {

@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/router"
+	"shardproxy/router/shardkey"
 	"shardproxy/wire"
 )
 
@@ -111,10 +112,40 @@ func (g *gathering) sortKeys(ctx context.Context, op *router.Merge) ([]router.Co
 	return keys, err
 }
 
-// limitsOf has the first shard compute the values of OFFSET and LIMIT.
+// valueOf returns the value of a LIMIT or OFFSET. ok is false for a parameter that is not plainly an integer from 0 on.
+func (g *gathering) valueOf(l router.PlainLimit) (value int64, ok bool) {
+	if l.Param == 0 {
+		return l.Value, true
+	}
+	var size int
+	switch binary.BigEndian.Uint32(subset(g.params, []int{l.Param - 1})) {
+	case shardkey.OIDInt2:
+		size = 2
+	case shardkey.OIDInt4:
+		size = 4
+	case shardkey.OIDInt8:
+		size = 8
+	default:
+		return 0, false
+	}
+	given, isBinary, _, _ := g.client().Param(l.Param - 1) // NULL is empty
+	if !isBinary {
+		n, err := strconv.ParseUint(string(given), 10, 8*size-1)
+		return int64(n), err == nil
+	}
+	for _, b := range given {
+		value = value<<8 | int64(b)
+	}
+	return value, len(given) == size && given[0] < 0x80
+}
+
+// limitsOf returns the values of OFFSET and LIMIT. The first shard computes those that are not plain.
 func (g *gathering) limitsOf(ctx context.Context, op *router.Merge) (offset, limit int64, err error) {
-	if limit = math.MaxInt64; op.Limits.SQL == "" {
-		return 0, limit, nil
+	if op.Plain != nil {
+		limit, hasLimit := g.valueOf(op.Plain[0])
+		if offset, hasOffset := g.valueOf(op.Plain[1]); hasLimit && hasOffset {
+			return offset, limit, nil
+		}
 	}
 	rows, err := g.askText(ctx, g.first, &op.Limits, true)
 	if err != nil {
@@ -123,7 +154,7 @@ func (g *gathering) limitsOf(ctx context.Context, op *router.Merge) (offset, lim
 	if len(rows) != 1 || len(rows[0]) != 2 {
 		return 0, 0, wire.Errorf(wire.CodeInternalError, "LIMIT and OFFSET have no value")
 	}
-	if rows[0][0] != "" {
+	if limit = math.MaxInt64; rows[0][0] != "" {
 		limit, _ = strconv.ParseInt(rows[0][0], 10, 64)
 	}
 	offset, _ = strconv.ParseInt(rows[0][1], 10, 64) // 0 for "", which is NULL
