@@ -98,6 +98,12 @@ func (k *kit) awaitWaitingReader() {
 func TestReadersWaitForHalves(t *testing.T) {
 	b := newBank(t)
 	writer, reader := b.connectAs("plain"), b.connectAs("plain")
+	b.readHalves(writer, reader)
+	b.readHalves(b.beside(func(*cluster.Config) {}).connectAs("plain"), reader)
+}
+
+func (b *bank) readHalves(writer, reader *client) {
+	t := b.t
 	for name, messages := range b.readers() {
 		for range 5 { // the proxy comes to trust the counts
 			reader.does("SELECT n FROM accounts")
@@ -260,14 +266,15 @@ func TestHeldCursorBesideTickets(t *testing.T) {
 	c.want("FETCH ALL c", "T D:0 C:FETCH 1 Z:I")
 }
 
-// TestRowsOfFailedCutsAreDropped: a short query runs before its cut is confirmed. A crossing then makes the remembered counts wrong.
+// TestRowsOfFailedCutsAreDropped: a short query runs before its cut is confirmed. A crossing of another proxy then makes the counts wrong.
 func TestRowsOfFailedCutsAreDropped(t *testing.T) {
 	b := newBank(t)
-	writer, reader := b.connect(), b.connect()
+	writer, reader := b.beside(func(*cluster.Config) {}).connect(), b.connect()
 	for name, messages := range b.readers() {
 		var want string
 		for i := range 6 {
 			if i == 5 {
+				b.trustCounts(reader)
 				writer.does(b.add(0, 0) + "; " + b.add(1, 0))
 			}
 			reader.send(messages...)

@@ -85,7 +85,7 @@ type Template struct {
 type Habits struct {
 	Pace   Pace         // how long it usually takes
 	Strays atomic.Int32 // above 0 if its rows have lately referred to other shards: see Effects.Refers
-	Brief  atomic.Bool  // its last read over several shards took little time
+	Lasts  atomic.Int64 // about how many nanoseconds its last read over several shards took
 	Widens atomic.Int32 // so many transactions that begin with it take their snapshots on all shards at once
 
 	// Collected is above 0 if its Gather has run without a broadcast: the weight of the rows, the last time.

@@ -35,6 +35,7 @@ type tenure struct {
 	known          *time.Time    // cluster.InForce.Changed when the replica was chosen, or last checked
 	current        bool          // the replica has all that was committed before the current statement arrived: see catchUp
 	endedCrossings int64         // the primary's count of crossings while none was committing, from catchUp; else 0
+	cutAt          int64         // see Cuts.CountAfterRead
 	gateKey        int           // the key of the commit gate that the backend holds closed, 0 for none: see cut
 
 	worked      bool        // the backend has done more for the client than describe statements

@@ -14,6 +14,7 @@ import (
 	"shardproxy/proxy/lane"
 	"shardproxy/proxy/parameters"
 	"shardproxy/shard/fence"
+	"shardproxy/topology"
 	"shardproxy/wire"
 )
 
@@ -50,9 +51,20 @@ type Snapshotting struct {
 	// Missed follows an attempt that has failed, and may end the cut with an error. It may be nil.
 	Missed func() error
 
-	// Brief says that Run takes little time. It then leaves with the first attempt, which saves a round trip, and its rows are dropped if that fails.
-	Brief bool
+	// Plain says that the statement reads by these snapshots alone: it waits for no row, and calls no code that takes newer ones.
+	Plain bool
+
+	// Lasts is about how long Run takes; 0 if that is not known, or if Run must not be repeated.
+	// A brief Run leaves with the first attempt, which saves a round trip, and its rows are dropped if that attempt fails.
+	Lasts time.Duration
 }
+
+// The more often the remembered counts have been right, the longer a Run may be that risks being in vain.
+const (
+	AlwaysBrief    = 5 * time.Millisecond
+	briefPerStreak = AlwaysBrief / 8
+	streakMax      = 128
+)
 
 // cut is the state of one call of Take.
 type cut struct {
@@ -62,6 +74,8 @@ type cut struct {
 	endedCrossings []int64 // of each branch: the count of crossings at a moment when none was committing; 0: not known
 	outside        []bool  // of each branch: it is in no transaction, and must get a new one for each attempt
 	ahead          []int   // of each branch: how many answers it owes for Run
+	brief          bool    // Run leaves with the attempt
+	held           bool    // the shards have been asked for endedCrossings
 }
 
 // BindsEach reports whether each query takes its own snapshots, and these have to be a cut.
@@ -71,21 +85,23 @@ func (s *Cuts) BindsEach() bool { return s.reads.TakesCuts() && !s.tx.Snapshots.
 func (s *Cuts) Take(ctx context.Context, branches []*Branch, how Snapshotting) error {
 	n := len(branches)
 	c := cut{Cuts: s, Snapshotting: how, on: branches, endedCrossings: make([]int64, n), outside: make([]bool, n), ahead: make([]int, n)}
+	streak := streakMax
 	for i, b := range branches {
-		c.Brief = c.Brief && b.Node == nil
 		b.Rows = nil
 		if c.endedCrossings[i], c.outside[i] = b.endedCrossings, b.Synced && !b.Begun; b.Node == nil {
-			c.endedCrossings[i] = c.remembered(i).Trusted()
+			count, right := c.remembered(i).Trusted()
+			c.endedCrossings[i], streak = count, min(streak, right)
 		} else if b.endedCrossings == 0 {
 			return ErrNoCutOnReplica
 		}
 	}
+	c.brief = how.Lasts > 0 && how.Lasts <= max(AlwaysBrief, time.Duration(streak)*briefPerStreak) && !c.onReplicas()
 	if slices.Contains(c.endedCrossings, 0) { // there are recent crossings, which may reach any shard
 		c.forgetCounts()
 	}
 	deadline := time.Now().Add(timelimit.Of(cutPatience))
-	for again := false; ; again = true {
-		busy, err := c.awaitCrossings(ctx, again)
+	for {
+		busy, err := c.awaitCrossings(ctx)
 		for i := 0; i < len(branches) && err == nil && busy == nil; i++ { // the last attempt may have waited for a schema change that left a shard out
 			err = s.set.Schema.awaitJournal(branches[i])
 		}
@@ -113,6 +129,18 @@ func (s *Cuts) Take(ctx context.Context, branches []*Branch, how Snapshotting) e
 	}
 }
 
+// CountAfterRead returns a shard's count of crossings, all of which had ended, from after the statement's last snapshot there. 0: not known.
+func (s *Cuts) CountAfterRead(shard topology.ShardID) int64 {
+	if b := s.set.On(shard); b != nil {
+		return b.cutAt
+	}
+	return 0
+}
+
+func (c *cut) onReplicas() bool {
+	return slices.ContainsFunc(c.on, func(b *Branch) bool { return b.Node != nil })
+}
+
 // forgetCounts has the next attempt ask all primaries.
 func (c *cut) forgetCounts() {
 	for i, b := range c.on {
@@ -134,8 +162,8 @@ func (c *cut) remembered(i int) *cluster.EndedCrossings {
 
 // awaitCrossings waits until no crossing is committing on the shards whose counts are not known, and sets these counts.
 // It returns a branch on which the wait timed out, or nil. A crossing that has passed one commit gate may reach another shard after that shard has answered.
-// So the shards are asked a second time if one had to wait, or if twice is set.
-func (c *cut) awaitCrossings(ctx context.Context, twice bool) (busy *Branch, err error) {
+// So the shards are asked a second time if one had to wait, or if an attempt behind closed gates has failed.
+func (c *cut) awaitCrossings(ctx context.Context) (busy *Branch, err error) {
 	var asked []int
 	for i := range c.on {
 		if c.endedCrossings[i] == 0 {
@@ -147,6 +175,8 @@ func (c *cut) awaitCrossings(ctx context.Context, twice bool) (busy *Branch, err
 		return nil, nil
 	}
 	c.cluster.Stats.Cuts[cluster.CutHeld].Add(1)
+	twice := c.held
+	c.held = true
 	question, applied := awaitCrossings, int64(0)
 	if c.cluster.WorksInWaves() && c.cluster.Journal.Installed() {
 		question = awaitCrossingsWithJournal
@@ -214,7 +244,7 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 		if c.Pin(i); b.Node == nil {
 			c.askCount(i)
 		}
-		if c.Brief {
+		if c.brief {
 			before := b.Owing()
 			c.Run(i)
 			c.ahead[i] = b.Owing() - before
@@ -229,24 +259,29 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 		if c.on[i].gateKey = 0; int64(backend.ParseUint(row[0])) != c.endedCrossings[i] {
 			whole = false
 			c.remembered(i).Note(0)
+		} else if !c.held {
+			c.remembered(i).Confirm()
 		}
 	}
 	if err == nil && whole {
 		err = c.confirmOnPrimaries(ctx)
 	}
 	for i := 0; i < len(c.on) && err == nil; i++ {
+		if whole && c.Plain && c.on[i].Node == nil {
+			c.on[i].cutAt = c.endedCrossings[i]
+		}
 		switch {
-		case !whole && c.Brief:
+		case !whole && c.brief:
 			c.endOutside(i)
 		case !whole:
 			c.Undo(i)
 			c.endOutside(i)
-		case !c.Brief && c.Run != nil:
+		case !c.brief && c.Run != nil:
 			c.Run(i)
 		}
 	}
-	if err == nil && !whole && c.Brief {
-		c.Brief, err = false, c.dropRows()
+	if err == nil && !whole && c.brief {
+		c.brief, err = false, c.dropRows()
 	}
 	return whole, err
 }
@@ -254,7 +289,7 @@ func (c *cut) attempt(ctx context.Context) (whole bool, err error) {
 // confirmOnPrimaries reads the counts for the branches of replicas.
 // catchUp has read the earlier counts, while no crossing was committing, before it asked for the end of the WAL.
 func (c *cut) confirmOnPrimaries(ctx context.Context) error {
-	if !slices.ContainsFunc(c.on, func(b *Branch) bool { return b.Node != nil }) {
+	if !c.onReplicas() {
 		return nil
 	}
 	asked := make([]*cluster.WALEndRequest, len(c.on))

@@ -278,6 +278,7 @@ func (s *Set) Enter(b *Branch) error {
 // ready is the part of Enter that comes before BEGIN.
 func (s *Set) ready(b *Branch) error {
 	b.NoteUse()
+	b.cutAt = 0
 	if err := s.ApplySettings(b); err != nil {
 		return err
 	}

@@ -78,6 +78,7 @@ func (tx *Transaction) commitTwoPhase(ctx context.Context, writers []*Branch) er
 			commit.Rows = append(commit.Rows, tx.committing(on))
 		}
 	}
+	defer tx.announceCrossing(&commit)()
 	switch fate, err := commit.Decide(ctx); fate {
 	case transaction.Aborted:
 		if e, ok := err.(*lane.ServerError); ok && e.Code == wire.CodeFeatureNotSupported && e.Hint == "" && first.turn() == 0 {

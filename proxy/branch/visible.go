@@ -46,7 +46,7 @@ func (s *Set) noteLocks() {
 				fresh, locker, lockers = fresh|transaction.GroupOf(s.client.ShardName(b.Shard)), b, lockers+1
 			}
 		}
-		b.locking = false
+		b.locking, b.cutAt = false, 0
 	}
 	if !holds {
 		h.on, h.taken, h.notifies = 0, 0, false

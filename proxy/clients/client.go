@@ -82,6 +82,12 @@ func (c *Client) EndRound(now time.Time) (took time.Duration, timed bool) {
 	return took, true
 }
 
+// SyncFollows reports whether the client's next message has arrived, and is Sync.
+func (c *Client) SyncFollows() bool {
+	rest := c.In.Unread()
+	return len(rest) >= 5 && rest[0] == 'S'
+}
+
 // EndsRound reports whether no further statement of the client's pipeline follows: then the round is short, and can run again.
 func (c *Client) EndsRound() bool {
 	for rest := c.In.Unread(); len(rest) >= 5; {

@@ -1,32 +1,63 @@
 package cluster
 
-import "sync/atomic"
+import "sync"
 
-// EndedCrossings caches a shard's count of crossings from a moment at which no crossing was committing there. A reader takes a cut by it:
-// see docs/decisions/0061-reads-take-a-cut.md.
+// EndedCrossings is how many crossings are known to have ended on a shard. If the shard has counted no more than these, none is committing there.
+// A reader takes a cut by it: see docs/decisions/0061-reads-take-a-cut.md.
 type EndedCrossings struct {
-	count atomic.Int64
-	again atomic.Int32 // how many queries in a row have returned the same count again
+	mu         sync.Mutex // guards the fields below
+	count      int64      // 0: not known
+	version    uint64     // rises when the shard gives another count
+	streak     int        // how often in a row the shard has had the expected count
+	committing int        // crossings of this proxy
 }
 
-// trustedAfter is how often the count must repeat before Trusted returns it. A cut with a stale count costs as much as several queries for the count.
+// trustedAfter is the streak from which Trusted returns the count. A cut with a stale count costs as much as several queries for the count.
 const trustedAfter = 3
 
-// Note records a count that the shard has returned. 0 says that the count has changed, and is not known.
+// Note records a count that the shard has had while no crossing was committing. 0 says that the count has changed, and is not known.
 func (c *EndedCrossings) Note(count int64) {
-	if c.count.Swap(count) != count {
-		c.again.Store(0)
-	} else if c.again.Load() < trustedAfter {
-		c.again.Add(1)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.streak++; c.count != count {
+		c.count, c.version, c.streak = count, c.version+1, 0
 	}
 }
 
-// Trusted returns the count if the shard is likely to have it still, else 0.
-func (c *EndedCrossings) Trusted() int64 {
-	if c.again.Load() < trustedAfter {
-		return 0
+// Confirm records that the count from Trusted was right.
+func (c *EndedCrossings) Confirm() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.streak >= trustedAfter {
+		c.streak++
 	}
-	return c.count.Load()
+}
+
+// Trusted returns the count if the shard is likely to have it still, and how often in a row it was right. Otherwise both are 0.
+func (c *EndedCrossings) Trusted() (count int64, streak int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.count == 0 || c.streak < trustedAfter || c.committing > 0 {
+		return 0, 0
+	}
+	return c.count, c.streak
+}
+
+// Begin must be called before the shard counts a crossing of this proxy, and end afterwards. committed says that the shard has counted and committed it.
+func (c *EndedCrossings) Begin() (end func(committed bool)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.committing++
+	version := c.version
+	return func(committed bool) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.committing--; committed && c.count != 0 && c.version == version { // a newer count may include this crossing
+			c.count++
+		} else {
+			c.streak = 0
+		}
+	}
 }
 
 // CutOutcome is what Stats.Cuts counts.

@@ -12,9 +12,16 @@ const settledAfter = time.Minute
 
 // Relocations remembers what shards have answered to fence.RelocationState. The zero value is ready for use.
 type Relocations struct {
-	mu     sync.Mutex
-	states memo[relocationState] // by tags and shard
-	recent memo[time.Time]       // by tag: when a shard last had a new state
+	mu       sync.Mutex
+	states   memo[relocationState] // by tags and shard
+	recent   memo[time.Time]       // by tag: when a shard last had a new state
+	afterCut memo[countedState]    // by tags and shard
+}
+
+// countedState is the state that a shard has given after so many crossings had ended there.
+type countedState struct {
+	text      string
+	crossings int64
 }
 
 type relocationState struct {
@@ -51,4 +58,19 @@ func (r *Relocations) Recent(tags fence.Tags) bool {
 		}
 	}
 	return false
+}
+
+// KeepState keeps the state that a shard has given after so many crossings had ended there.
+func (r *Relocations) KeepState(shard string, tags fence.Tags, crossings int64, state string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.afterCut.put(string(tags)+shard, countedState{state, crossings}, len(state))
+}
+
+// StateAt returns the kept state of a shard that has counted so many crossings. Each relocation is a crossing, so an equal count proves an equal state.
+func (r *Relocations) StateAt(shard string, tags fence.Tags, crossings int64) (state string, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	kept, ok := r.afterCut.of[string(tags)+shard]
+	return kept.text, ok && kept.crossings == crossings
 }

@@ -136,7 +136,7 @@ func (s *statement) collectWave(ctx context.Context, fragments []execute.Fragmen
 		if s.queueOwn(b, f); i+1 < len(fragments) && fragments[i+1].Shard == f.Shard {
 			continue
 		}
-		if f.Effect == execute.ReadsLast && !s.stmt.Extended && !s.tx.Open { // this saves the shard a round trip
+		if !s.tx.Open && s.syncsAhead(b, f.Effect == execute.ReadsLast) {
 			b.Sync()
 		}
 		if !s.Template.LocksInTurn() {

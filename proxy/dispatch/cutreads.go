@@ -63,13 +63,10 @@ func (s *statement) queriesOf(ctx context.Context, fragments []execute.Fragment,
 // cutPortal is the portal that a statement binds as a cut, and runs to its end.
 const cutPortal = lane.OwnPortal + "_cut"
 
-// briefMost is how long the queries of a statement may take if it is to risk running them in vain: see branch.Snapshotting.Brief.
-const briefMost = 5 * time.Millisecond
-
-// noteBrief notes how long the queries of a cut have taken.
-func (s *statement) noteBrief(began time.Time) {
-	if brief := time.Since(began) < briefMost; s.Template.Habits().Brief.Load() != brief {
-		s.Template.Habits().Brief.Store(brief)
+// noteDuration notes how long the queries of a cut have taken. It rounds up, so that sessions seldom write to the shared template.
+func (s *statement) noteDuration(began time.Time) {
+	if lasts := int64(time.Since(began).Truncate(branch.AlwaysBrief) + branch.AlwaysBrief); s.Template.Habits().Lasts.Load() != lasts {
+		s.Template.Habits().Lasts.Store(lasts)
 	}
 }
 
@@ -84,7 +81,10 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run fun
 		Undo: func(i int) { branches[i].CloseOwn(queries[i].portal) },
 	}
 	if run != nil {
-		how.Run, how.Brief = func(i int) { run(queries[i]) }, s.Template.Habits().Brief.Load() && !s.Template.Traits.Write
+		how.Run = func(i int) { run(queries[i]) }
+	}
+	if t := s.Template; run != nil && !t.Traits.Write {
+		how.Lasts, how.Plain = time.Duration(t.Habits().Lasts.Load()), !t.Effects.Opaque && !t.Following.Waits && !s.Nested
 	}
 	if s.reuses {
 		how.Missed = s.describeAgain
@@ -128,7 +128,7 @@ func (s *statement) bindQuery(q boundQuery) {
 // runAsCut binds queries as a cut. run adds the messages that execute a query, and receive waits for its answer. Queries that may wait for
 // locks of rows run in turn.
 func (s *statement) runAsCut(ctx context.Context, queries []boundQuery, run func(boundQuery), receive func(i int) error) error {
-	defer s.noteBrief(time.Now())
+	defer s.noteDuration(time.Now())
 	inTurn, atOnce := s.Template.LocksInTurn(), run
 	if inTurn {
 		atOnce = nil
@@ -152,8 +152,13 @@ func (s *statement) runAsCut(ctx context.Context, queries []boundQuery, run func
 }
 
 // syncsAhead reports whether a Sync may leave with a query, and so needs no round trip later. Within the client's transaction block it ends nothing.
-func (s *statement) syncsAhead(b *branch.Branch) bool {
-	return b.Begun && !s.tx.Implicit && !s.tx.Snapshots.Own && (!s.stmt.Extended || s.client.EndsRound())
+// Outside, it ends the shard's transaction, so the query must be the statement's last one there.
+func (s *statement) syncsAhead(b *branch.Branch, last bool) bool {
+	if s.tx.Open {
+		return b.Begun && !s.tx.Implicit && !s.tx.Snapshots.Own && (!s.stmt.Extended || s.client.EndsRound())
+	}
+	return last && !s.Nested && !s.Template.Traits.Write && s.Template.State.Cursor == "" &&
+		(!s.stmt.Extended || s.stmt.Attempt.OnlyStatement && s.client.SyncFollows())
 }
 
 // scatterCut is fanout.Sender.Scatter or inTurn for a query that needs a cut.
@@ -168,7 +173,7 @@ func (s *statement) scatterCut(ctx context.Context, fragments []execute.Fragment
 		if s.Template.Traits.Write {
 			q.on.Writes(s.stmt.Args.Keys)
 		}
-		if q.on.ExecuteOwn(q.portal, lane.ExecuteTag, heads && q.on == queries[0].on); !s.stmt.Extended || s.syncsAhead(q.on) {
+		if q.on.ExecuteOwn(q.portal, lane.ExecuteTag, heads && q.on == queries[0].on); !s.stmt.Extended || s.syncsAhead(q.on, true) {
 			q.on.Sync()
 		}
 	}, func(i int) error {
@@ -191,7 +196,7 @@ func (s *statement) collectCut(ctx context.Context, fragments []execute.Fragment
 		return err
 	}
 	err = s.runAsCut(ctx, queries, func(q boundQuery) {
-		if q.on.Collect(q.portal, q.Into); q.Effect == execute.ReadsLast && !s.stmt.Extended && !s.tx.Open || s.syncsAhead(q.on) {
+		if q.on.Collect(q.portal, q.Into); s.syncsAhead(q.on, q.Effect == execute.ReadsLast) {
 			q.on.Sync()
 		}
 	}, func(i int) error { return s.receiveOwn(queries[i].on, queries[i].Fragment) })

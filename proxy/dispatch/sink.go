@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"strconv"
+	"time"
 
 	"shardproxy/proxy/branch"
 	"shardproxy/proxy/execute"
@@ -81,34 +82,55 @@ func (s *statement) Merge(ctx context.Context, m execute.Merging, out *execute.S
 	if out.Portal != nil {
 		limit = out.Portal.Limit
 	}
-	batch, branches := g.Batch(limit, len(m.Fragments)), make([]*branch.Branch, 0, len(m.Fragments))
-	queries, err := s.queriesOf(ctx, m.Fragments, g.Portal, lane.ParseProbe)
+	batch := g.Batch(limit, len(m.Fragments))
+	if batch == 0 {
+		defer s.noteDuration(time.Now())
+	}
+	if err := s.openFronts(ctx, m, batch); err != nil {
+		return err
+	}
+	s.branches.PushAll(s.branches.All)
+	if err := s.fanout.GiveRows(g, limit); err != nil {
+		return lane.Restored(err, execute.NoPosition)
+	}
+	if out.Portal != nil {
+		s.portal.StayMerging(g)
+	}
+	return nil
+}
+
+// openFronts binds the queries of the statement's merge, and asks each for a number of rows, 0 for all.
+func (s *statement) openFronts(ctx context.Context, m execute.Merging, batch uint32) error {
+	queries, err := s.queriesOf(ctx, m.Fragments, s.merging.Portal, lane.ParseProbe)
 	if err != nil {
 		return err
 	}
-	cut := s.needsCut(m.Fragments)
+	fetch := func(q boundQuery) {
+		if q.on == queries[0].on {
+			s.merging.ForgetFronts()
+		}
+		if s.fanout.AddFront(s.merging, q.on, m.Bounds, batch); batch == 0 && s.syncsAhead(q.on, true) {
+			q.on.Sync()
+		}
+	}
+	cut, inTurn := s.needsCut(m.Fragments), s.Template.LocksInTurn()
+	if cut && batch == 0 && !inTurn {
+		return lane.Restored(s.bindAsCut(ctx, queries, fetch), queries[0].Restore)
+	}
 	if cut {
 		if err := s.bindAsCut(ctx, queries, nil); err != nil {
 			return lane.Restored(err, queries[0].Restore)
 		}
 	}
 	for _, q := range queries {
-		b := q.on
-		if branches = append(branches, b); !cut {
+		if !cut {
 			s.bindQuery(q)
 		}
-		if s.fanout.AddFront(g, b, m.Bounds, batch); s.Template.LocksInTurn() {
-			if err := b.Receive(); err != nil {
+		if fetch(q); inTurn {
+			if err := q.on.Receive(); err != nil {
 				return lane.Restored(err, q.Restore)
 			}
 		}
-	}
-	s.branches.PushAll(branches)
-	if err := s.fanout.GiveRows(g, limit); err != nil {
-		return lane.Restored(err, execute.NoPosition)
-	}
-	if out.Portal != nil {
-		s.portal.StayMerging(g)
 	}
 	return nil
 }
@@ -163,9 +185,8 @@ func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *exec
 		b.SendParse(prepared, lane.ParseHidden)
 		name := b.NameNewPortal(out.Portal.Name, out.Portal.Limit != 0)
 		b.Bind(name, prepared.Name, f.Bind, lane.BindHidden)
-		if b.ExecutePortal(name, out.Portal.Limit, lane.ExecuteReply); s.syncsAhead(b) {
-			b.Sync()
-		}
+		b.ExecutePortal(name, out.Portal.Limit, lane.ExecuteReply)
+		s.syncWithFinal()
 		err = b.Receive()
 		if b.Restore = nil; err == nil {
 			s.portal.StayOn(b.Shard, out.Answer)
@@ -173,12 +194,23 @@ func (s *statement) sendFinal(ctx context.Context, f execute.Fragment, out *exec
 	default:
 		f.Prepared = s.prepared(&f)
 		s.fanout.Queue(b, f, false, true)
+		s.syncWithFinal()
 		tag, err = s.fanout.Gather([]*branch.Branch{b})
 	}
 	if err == nil && s.Template.State.Cursor != "" {
 		s.tx.NoteCursor(s.Template, b.Shard, out.Answer)
 	}
 	return tag, err
+}
+
+// syncWithFinal has the Sync of each shard leave together with the final step.
+func (s *statement) syncWithFinal() {
+	for _, b := range s.branches.All {
+		if !s.Nested && s.syncsAhead(b, true) {
+			b.Sync()
+		}
+	}
+	s.branches.PushAll(s.branches.All)
 }
 
 // readInWaves reads from all shards, at most branch.Set.ReadsAtOnce of them at a time. The client gets the rows of one shard after

@@ -69,6 +69,9 @@ func (g *Merging) Batch(limit uint32, shards int) uint32 {
 	return uint32(min(rows/int64(shards)+drainedMax/10, math.MaxInt32))
 }
 
+// ForgetFronts forgets the shards of a cut that has failed. Their rows have been dropped, and their portals closed.
+func (g *Merging) ForgetFronts() { g.fronts = nil }
+
 // close sends Close for the portal of a shard, unless it was sent before.
 func (g *Merging) close(f *front) {
 	if !f.closed {

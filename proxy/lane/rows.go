@@ -90,6 +90,8 @@ func (l *Lane) DropRows() {
 		switch l.expect[i].Reply {
 		case ExecuteTag, executeCollect:
 			l.expect[i] = owedAnswer{Reply: executeCollect}
+		case executeMerged:
+			l.front.Done = true
 		case describeRows:
 			l.expect[i].Reply = describeCompared
 		}

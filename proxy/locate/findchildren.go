@@ -32,7 +32,9 @@ func (s *Locator) findChildren(ctx context.Context, wanted []router.Entry) (cert
 		search.movable = locator.Of
 	}
 	joined := s.branches.FirstBegun()
-	certain, err = search.run(ctx, locator, wanted, known)
+	if certain, err = search.tryRemembered(ctx, locator, wanted); !certain && err == nil {
+		certain, err = search.run(ctx, locator, wanted, known)
+	}
 	for times := 1; certain && search.left; times++ {
 		if times == parentFollowsMax || !s.followsRows() {
 			return false, nil
@@ -57,6 +59,38 @@ type childSearch struct {
 	left      bool // a parent may have left its shard during the last attempt
 }
 
+// tryRemembered asks the shard on which the proxy has last seen the only parent. Counterparts prove that the parent is still there.
+func (s *childSearch) tryRemembered(ctx context.Context, locator *topology.Locator, wanted []router.Entry) (found bool, err error) {
+	parent, single := onlyParent(locator, wanted)
+	wrote := slices.ContainsFunc(s.branches.All, func(b *branch.Branch) bool { return b.Wrote }) // a deferred key lets counterparts outlast their parent
+	if !single || wrote || s.stmt.Entries.Known[parent] != nil || !s.followsRows() || s.tx.Snapshots.Kept || s.stmt.Snap.AnyHeld() {
+		return false, nil
+	}
+	key, ok := s.cluster.LookUpCache.Find(parent)
+	shard := s.stmt.Snap.Owner(key)
+	if !ok || s.stmt.HasCopies(shard) || s.cluster.Pools.HeldBack(s.client.ShardName(shard)) {
+		return false, nil
+	}
+	s.stmt.Entries.Known[wanted[0]] = []topology.KeyHash{}
+	err = s.branches.OnPrimary(ctx, shard, func(b *branch.Branch, receive func() error) error {
+		present, certain, err := s.readCounterparts(b, receive, wanted[0].Finder, []string{strconv.FormatInt(parent.Place, 10)})
+		found = certain && present > 0 && !s.stmt.HasCopies(shard) // the wait for a backend may have been long
+		return err
+	})
+	if !found {
+		s.cluster.LookUpCache.Forget(parent.Entries.Name, parent.Place)
+	}
+	return found, err
+}
+
+// onlyParent returns the entry that leads to the parent, if the children of one parent are wanted.
+func onlyParent(locator *topology.Locator, wanted []router.Entry) (router.Entry, bool) {
+	if len(wanted) != 1 || len(locator.Entries) != 1 || locator.Entries[0].RepeatsEntries() {
+		return router.Entry{}, false
+	}
+	return router.Entry{Finder: router.Finder{Entries: locator.Entries[0], Of: locator.Of[0]}, Place: wanted[0].Place}, true
+}
+
 // run is one attempt. read has entries of parents that need not be read again.
 func (s *childSearch) run(ctx context.Context, locator *topology.Locator, wanted []router.Entry, read map[router.Entry][]topology.KeyHash) (bool, error) {
 	s.left = false
@@ -78,31 +112,36 @@ func (s *childSearch) run(ctx context.Context, locator *topology.Locator, wanted
 	for _, shard := range slices.Sorted(maps.Keys(places)) {
 		certain := false
 		err := s.branches.OnPrimary(ctx, shard, func(b *branch.Branch, receive func() error) (err error) {
-			certain, err = s.readCounterparts(ctx, b, receive, wanted[0].Finder, places[shard])
+			var present int
+			present, certain, err = s.readCounterparts(b, receive, wanted[0].Finder, places[shard])
+			if certain && present < len(places[shard]) && s.movable != nil {
+				err = s.askForRelocations(ctx, b, receive)
+			}
 			return err
 		})
 		if err != nil || !certain {
 			return false, err
 		}
 	}
+	if parent, single := onlyParent(locator, wanted); single && len(parents[0]) == 1 && len(s.stmt.Entries.Known[wanted[0]]) > 0 {
+		s.cluster.LookUpCache.Note(parent.Entries.Name, parent.Place, parents[0][0])
+	}
 	return true, nil
 }
 
-// readCounterparts notes the shard keys of the children of some parents of one shard.
-func (s *childSearch) readCounterparts(
-	ctx context.Context, b *branch.Branch, receive func() error, finder router.Finder, places []string,
-) (certain bool, err error) {
+// readCounterparts notes the shard keys of the children of some parents of one shard. It returns how many of the parents have counterparts.
+func (s *childSearch) readCounterparts(b *branch.Branch, receive func() error, finder router.Finder, places []string) (parents int, certain bool, _ error) {
 	if err := b.Call(s.branches.Caller().Find(finder.Entries.Name, []byte("{"+strings.Join(places, ",")+"}"))); err != nil {
-		return false, err
+		return 0, false, err
 	}
 	if err := receive(); err != nil {
-		return false, err
+		return 0, false, err
 	}
 	known, present := s.stmt.Entries.Known, make(map[string]bool)
 	for _, row := range b.Rows {
 		tagged := func(r topology.Referrer) bool { return int64(r.Tag) == backend.ParseInt(row[1]) }
 		if !slices.ContainsFunc(s.referrers, tagged) {
-			return false, nil
+			return 0, false, nil
 		}
 		present[row[0]] = true
 		if slices.ContainsFunc(s.referrers, func(r topology.Referrer) bool { return tagged(r) && r.Table.TableName == finder.Of.TableName }) {
@@ -110,10 +149,7 @@ func (s *childSearch) readCounterparts(
 			known[e] = append(known[e], topology.FromSigned(backend.ParseInt(row[2])))
 		}
 	}
-	if len(present) < len(places) && s.movable != nil {
-		err = s.askForRelocations(ctx, b, receive)
-	}
-	return true, err
+	return len(present), true, nil
 }
 
 // askForRelocations sets left if parents may have left a shard since their look-up.

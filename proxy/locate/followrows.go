@@ -134,7 +134,7 @@ func (s *Locator) statesChanged(ctx context.Context, tables []*topology.Table, s
 	if lasting || s.reads.OnReplicas() {
 		rows, err = s.askStatesAsService(ctx, shards, tags)
 	} else {
-		rows, err = s.askEach(ctx, shards, s.branches.ReadsAtOnce(), relocationState, tags)
+		rows, err = s.askStates(ctx, shards, tags)
 	}
 	if lasting {
 		clear(*known)

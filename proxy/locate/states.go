@@ -64,6 +64,33 @@ func (s *Locator) askEach(ctx context.Context, shards []topology.ShardID, atOnce
 	return rows, nil
 }
 
+// askStates is askEach with relocationState. It leaves out the shards whose state follows from the statement's cut.
+func (s *Locator) askStates(ctx context.Context, shards []topology.ShardID, tags fence.Tags) ([][]string, error) {
+	rows, counts := make([][]string, len(shards)), make([]int64, len(shards))
+	var unknown []topology.ShardID
+	for i, shard := range shards {
+		counts[i] = s.branches.Cuts.CountAfterRead(shard)
+		if state, ok := s.cluster.Relocations.StateAt(s.client.ShardName(shard), tags, counts[i]); ok {
+			rows[i] = []string{state}
+		} else {
+			unknown = append(unknown, shard)
+		}
+	}
+	answers, err := s.askEach(ctx, unknown, s.branches.ReadsAtOnce(), relocationState, tags)
+	if err != nil {
+		return nil, err
+	}
+	for i, shard := range shards {
+		if rows[i] != nil {
+			continue
+		}
+		if rows[i], answers = answers[0], answers[1:]; counts[i] != 0 {
+			s.cluster.Relocations.KeepState(s.client.ShardName(shard), tags, counts[i], rows[i][0])
+		}
+	}
+	return rows, nil
+}
+
 // askStatesAsService is askEach with relocationState, by connections of the proxy's own. The session's backends may be on replicas, or have old snapshots.
 func (s *Locator) askStatesAsService(ctx context.Context, shards []topology.ShardID, tags fence.Tags) (rows [][]string, err error) {
 	for _, shard := range shards {

@@ -42,6 +42,7 @@ func (s *runner) mayTry(t *router.Template) bool {
 func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
 	try := s.template.Try()
 	s.stmt.Args.Keys.Reset()
+	declined := false // the remembered shard of a parent was not worth a try, so neither is the shard of a look-up
 	switch shard, lead := s.template.Shard(s.stmt.Snap, &s.stmt.Args, s.cluster.LookUpCache); lead {
 	case router.NoTry:
 		return false, nil
@@ -51,8 +52,9 @@ func (s *trial) tryFirst(ctx context.Context) (done bool, err error) {
 		}
 	default:
 		done, err = s.tryBy(ctx, try.Found, shard)
+		declined = try.Children && !try.Single && s.missed == nil
 	}
-	if !done && try.LooksUp(&s.stmt.Args, s.planAsks()) {
+	if !done && !declined && try.LooksUp(&s.stmt.Args, s.planAsks()) {
 		done, err = s.tryOwner(ctx)
 	}
 	s.stmt.History.Retries.Tried = !done
