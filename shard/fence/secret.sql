@@ -2,12 +2,20 @@
 
 -- The secret is the same on all shards. required says that all proxies know it. Row level security hides it from pg_read_all_data, too.
 CREATE TABLE IF NOT EXISTS shardproxy.secret ("only" boolean PRIMARY KEY DEFAULT true CHECK ("only"), value bytea NOT NULL, required boolean NOT NULL DEFAULT false);
-ALTER TABLE shardproxy.secret ENABLE ROW LEVEL SECURITY;
 
--- role_key gives each role a key that only this role and the owner of the secret know. LIMIT keeps the view from being updatable.
-CREATE OR REPLACE VIEW shardproxy.role_key WITH (security_barrier) AS
-	SELECT pg_catalog.sha256(value OPERATOR(pg_catalog.||) pg_catalog.sha256(pg_catalog.convert_to(current_user::pg_catalog.text, pg_catalog.getdatabaseencoding()))) AS key, required
-	FROM shardproxy.secret LIMIT 1;
+-- Both statements would wait for all open transactions that have written, and stop all new ones. So they run only where they are needed.
+DO $$ BEGIN
+	IF NOT (SELECT relrowsecurity FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) 'shardproxy.secret'::pg_catalog.regclass) THEN
+		ALTER TABLE shardproxy.secret ENABLE ROW LEVEL SECURITY;
+	END IF;
+	-- role_key gives each role a key that only this role and the owner of the secret know. LIMIT keeps the view from being updatable.
+	IF pg_catalog.to_regclass('shardproxy.role_key') IS NULL THEN
+		CREATE VIEW shardproxy.role_key WITH (security_barrier) AS
+			SELECT pg_catalog.sha256(value OPERATOR(pg_catalog.||)
+				pg_catalog.sha256(pg_catalog.convert_to(current_user::pg_catalog.text, pg_catalog.getdatabaseencoding()))) AS key, required
+			FROM shardproxy.secret LIMIT 1;
+	END IF;
+END $$;
 GRANT SELECT ON shardproxy.role_key TO PUBLIC;
 
 -- demand_proof fails unless a proxy has made proof for this action with these arguments: see Secret.Prove. It also takes a proof that holds in this transaction

@@ -25,6 +25,8 @@ type Builder struct {
 
 	Width    waves.Width
 	Progress func(string) // receives lines that say what the Builder is doing; may be nil
+
+	KeepFunctions bool // Build leaves the functions of the shards as they are, because proxies of an earlier version use them
 }
 
 // Result is the outcome for one unique index.
@@ -78,14 +80,17 @@ func (b *Builder) InstallFunctions(ctx context.Context) error {
 	return b.alone(ctx, func() error { return b.install(ctx) })
 }
 
-// Preflight returns an error if a setting of a server, or the place of some rows, would make Build fail. It changes nothing, and needs no fences.
+// Preflight returns an error if a setting, a missing right or the place of some rows would make Build or Renew fail. It changes nothing, and needs no fences.
 func (b *Builder) Preflight(ctx context.Context) error {
 	if err := b.OnEach(ctx, func(query inspect.Query) error { return b.checkTwoPhase(ctx, query) }); err != nil {
 		return err
 	}
 	schema, err := b.schema(ctx)
-	if err != nil || schema.HasIndexSchema() {
+	if err != nil {
 		return err
+	}
+	if schema.HasIndexSchema() {
+		return b.checkOwners(ctx, schema)
 	}
 	return b.checkNulls(ctx, b.Map(), schema)
 }
@@ -123,7 +128,13 @@ func (b *Builder) install(ctx context.Context) error {
 	if err := b.placeNulls(ctx); err != nil {
 		return err
 	}
-	if err := b.OnEach(ctx, func(query inspect.Query) error { return Install(ctx, query) }); err != nil {
+	err := b.OnEach(ctx, func(query inspect.Query) error {
+		if b.KeepFunctions {
+			return briefly(ctx, query, installLock+"; "+introspectSQL)
+		}
+		return Install(ctx, query)
+	})
+	if err != nil {
 		return err
 	}
 	return b.secure(ctx)

@@ -29,8 +29,8 @@ func (b *Builder) secure(ctx context.Context) error {
 	if err := b.removeLeftovers(ctx, schema); err != nil {
 		return err
 	}
-	renewed := renewals(schema)
-	if err := b.OnEach(ctx, func(query inspect.Query) error { return renew(ctx, query, renewed) }); err != nil {
+	renewed := definitions(schema)
+	if err := b.OnEach(ctx, func(query inspect.Query) error { return redefine(ctx, query, renewed) }); err != nil {
 		return err
 	}
 	if err := b.OnEach(ctx, func(query inspect.Query) error { return secret.Store(ctx, query) }); err != nil {
@@ -43,9 +43,9 @@ func (b *Builder) secure(ctx context.Context) error {
 			return err
 		}
 	}
-	late := slices.DeleteFunc(renewals(schema), func(sql string) bool { return slices.Contains(renewed, sql) }) // of tables that clients were just making
+	late := slices.DeleteFunc(definitions(schema), func(sql string) bool { return slices.Contains(renewed, sql) }) // of tables that are new
 	return b.OnEach(ctx, func(query inspect.Query) error {
-		if err := renew(ctx, query, late); err != nil {
+		if err := redefine(ctx, query, late); err != nil {
 			return err
 		}
 		return briefly(ctx, query, closeSQL)
@@ -72,15 +72,10 @@ func (b *Builder) findSecret(ctx context.Context) (secret fence.Secret, closed b
 	return secret, closed, err
 }
 
-// renewals gives the statements that make the functions of all entries and keys anew.
-func renewals(schema *topology.Schema) (list []string) {
-	for _, x := range All(schema) {
-		if schema.FillingEntries(x.Table, x.Unique) != nil {
-			list = append(list, x.Make(false))
-		}
-	}
-	for keys, parent := range schema.KeyParents() {
-		list = append(list, findKeys(schema, keys, parent))
+// definitions gives the statements that make the functions of all tables anew. The triggers stay, so that renewOutdated still recognizes them.
+func definitions(schema *topology.Schema) (list []string) {
+	for _, r := range renewals(schema) {
+		list = append(list, r.define)
 	}
 	return list
 }
@@ -91,8 +86,8 @@ const formerTriggers = `SELECT 'CREATE OR REPLACE' || pg_catalog.regexp_replace(
 	CASE tgtype & 2 WHEN 2 THEN 'postpone_keys()' ELSE 'tell_wanted_keys()' END) FROM pg_catalog.pg_trigger` +
 	` WHERE tgfoid = pg_catalog.to_regprocedure('shardproxy_index.refer()')`
 
-// renew runs statements of renewals on a shard, and replaces its former triggers. Each statement locks a table, so each has a transaction of its own.
-func renew(ctx context.Context, query inspect.Query, statements []string) error {
+// redefine runs definitions on a shard, and replaces its former triggers. Each statement locks a table, so each has a transaction of its own.
+func redefine(ctx context.Context, query inspect.Query, statements []string) error {
 	triggers, err := query(ctx, formerTriggers)
 	for _, sql := range slices.Concat(statements, slices.Concat(triggers...)) {
 		if err == nil {
