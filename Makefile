@@ -23,7 +23,7 @@ QUICK_E2E   = ^Test(Differential|RandomTransactions|Rights|Wire|WriteMatrix)$$/^
 # Only make full runs these packages and tests. With -short, the corpus and the generated writes are samples: see docs/internals/development.md.
 ifndef FULL
 LEFT_OUT  = ./bench/... ./e2e/apps
-E2E_FLAGS = -short -skip '^Test(Adopt|Doctor|EarlierReleases|ManyShards|MoveCrashes|MoveOfNullKeys|PgUpgrade|PlacesOnline|PlacesWhileMoving|RestoredShard|RestorePoint|SingleTables|TopologyIsShared|TPCBFaults)$$'
+E2E_FLAGS = -short -skip '^Test(Adopt|Doctor|EarlierReleases|ManyShards|MoveCrashes|MoveOfNullKeys|OnlineUpgrade|PgUpgrade|PlacesOnline|PlacesWhileMoving|RestoredShard|RestorePoint|SingleTables|TopologyIsShared|TPCBFaults)$$'
 SLOW      = |ChangedResult|Exact|LocksComeInOneOrder|MoveIsVerifiedOnTheWayBack|MoveSurvives.*|Orphans|ReadYourWrites
 endif
 

@@ -130,8 +130,13 @@ func upgradeState(snap *topology.Snapshot) string {
 	switch {
 	case snap.Schema.Levels.Check() != nil:
 		return "this proxy is too old"
-	case snap.Schema.Origin != "" && snap.UpgradeDue():
+	case snap.Schema.Origin == "": // not read yet
+	case snap.UpgradeDue():
 		return "due"
+	case snap.Schema.Levels.UpgradeBegun():
+		return "begun"
+	case snap.Schema.Levels.UpgradeAvailable():
+		return "available"
 	}
 	return "not due"
 }

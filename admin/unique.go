@@ -14,6 +14,7 @@ import (
 // Uniques makes unique indexes hold over all shards: see globalindex.Builder. To build them is the last step of an upgrade: see upgrade.Upgrader.
 type Uniques interface {
 	Upgrade(ctx context.Context, force bool, progress func(string)) ([]globalindex.Result, error)
+	BuildIndexes(ctx context.Context, progress func(string)) ([]globalindex.Result, error)
 	PlaceByOwners(ctx context.Context, on bool) error
 	Remake(ctx context.Context, before *topology.Schema, t *topology.Table) error
 	Check(ctx context.Context) ([]globalindex.Difference, error)
@@ -26,7 +27,7 @@ func uniques() []verb {
 	return []verb{
 		{
 			name: "UNIQUE BUILD", help: "make the unique indexes of existing tables hold over all shards",
-			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(upgradeWork(false)),
+			role: RoleAdmin, fields: fields(uniqueColumns), alone: true, read: readUnique(buildUniques),
 		},
 		{
 			name: "UNIQUE CHECK", help: "compare the global indexes with the rows; changes nothing",
@@ -75,6 +76,10 @@ func upgradeWork(force bool) uniqueWork {
 	}
 }
 
+func buildUniques(ctx context.Context, u Uniques, progress func(string)) ([][]any, error) {
+	return resultRows(u.BuildIndexes(ctx, progress))
+}
+
 // readUnique reads a verb without arguments.
 func readUnique(work uniqueWork) func(a *arguments) (reply, *wire.Error) {
 	return func(a *arguments) (reply, *wire.Error) {
@@ -98,6 +103,8 @@ func (s *session) uniques(ctx context.Context, work uniqueWork) (rows [][]any, _
 			WithHint("Restart them with the new version, or stop them. shardctl upgrade --force locks them out.")
 	case errors.Is(err, upgrade.ErrUpgradeDue):
 		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("Run shardctl upgrade first.")
+	case errors.Is(err, upgrade.ErrMoving):
+		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", err).WithHint("Let the moves end, and repeat the command.")
 	case errors.As(err, &tooOld):
 		return nil, wire.Errorf(wire.CodeObjectNotInPrerequisite, "%v", tooOld).WithHint("Ask a newer proxy.")
 	case err != nil:

@@ -21,15 +21,16 @@ import (
 
 // bareCluster is a catalog and two shards on one server, which no proxy has seen yet.
 type bareCluster struct {
-	pg   *pgtest.Server
-	ctl  shardctl
-	name string // of the cluster and of the catalog's database; the shards are NAME_1 and NAME_2
+	pg      *pgtest.Server
+	ctl     shardctl
+	name    string // of the cluster and of the catalog's database; the shards are NAME_1 and NAME_2
+	program string // of the proxies that start from now on
 }
 
 // initBare makes the databases, and runs shardctl init.
 func initBare(t *testing.T, pg *pgtest.Server, ctl shardctl, name string) *bareCluster {
 	t.Helper()
-	c := &bareCluster{pg, ctl, name}
+	c := &bareCluster{pg, ctl, name, proxyBin}
 	text := fmt.Sprintf("[cluster]\nname = %q\n", name)
 	pg.Exec(t, "postgres", "CREATE DATABASE "+name+" OWNER app")
 	for i, db := range c.shards() {
@@ -56,7 +57,7 @@ func (c *bareCluster) start(ctx context.Context) (*harness.Proxy, error) {
 	}
 	const config = "[[users]]\nname = \"app\"\nsecret = \"app\"\n[server_tls]\nsslmode = \"disable\"\n" +
 		"[cluster]\nname = %q\ndatabase = \"app\"\n[catalog]\ndsn = %q\n"
-	return harness.Serve(ctx, proxyBin, at, fmt.Sprintf(config, c.name, c.pg.DSNAs("app", "app", c.name)))
+	return harness.Serve(ctx, c.program, at, fmt.Sprintf(config, c.name, c.pg.DSNAs("app", "app", c.name)))
 }
 
 // serve starts n proxies at once, and returns the last one when all let clients in.
@@ -162,7 +163,7 @@ func TestNewClusterHasFencesAndGlobalIndexes(t *testing.T) {
 		c.wantInstalled(t, "t t")
 		connect(t, p.DSN).must(t, membersTable)
 		wantUniqueOverShards(t, p.DSN)
-		console(t, p, "feature level 6 upgrade not due owners on", "status")
+		console(t, p, "feature level 7 upgrade not due owners on", "status")
 		for _, command := range []string{"fence check", "fence install", "unique build", "upgrade"} {
 			console(t, p, "", strings.Fields(command)...)
 		}

@@ -15,6 +15,8 @@ import (
 	"shardproxy/topology"
 )
 
+const releaseOfLevel6 = "05967fb31f3f4ab2245bc5ab707872d23640cf21"
+
 // release is an earlier version, with tables that use what it could do.
 type release struct {
 	commit string
@@ -40,7 +42,7 @@ func releases() []release {
 	return []release{
 		{"a923381cff888a532c0097498f80516df1740144", 0, tables[:3]},
 		{"18276ed17da309c23f9fecd36322a352c6be5b31", 0, tables},
-		{"05967fb31f3f4ab2245bc5ab707872d23640cf21", 6, tables},
+		{releaseOfLevel6, 6, tables},
 	}
 }
 
@@ -73,7 +75,7 @@ type releaseUpgrade struct {
 	users   int
 }
 
-// sideBySide fills a cluster of the release, replaces one of its two proxies, and upgrades the shards.
+// sideBySide fills a cluster of the release, replaces one of its two proxies, and upgrades shards that the new proxy cannot serve.
 func (u *releaseUpgrade) sideBySide(t *testing.T) {
 	programs := harness.Release(t, u.commit)
 	u.options.Binary = filepath.Join(programs, "shardproxy")
@@ -90,10 +92,10 @@ func (u *releaseUpgrade) sideBySide(t *testing.T) {
 	newer := second.DSN
 	(&controller{t, filepath.Join(programs, "shardctl"), ctl.dsn}).ok("shards")
 
-	if u.level == topology.KnownLevel {
+	if u.level >= topology.LowestServedLevel {
 		awaitLogin(t, second)
 		u.write(t, older, newer)
-		ctl.ok("upgrade")
+		ctl.ok("unique", "build")
 		u.write(t, older, newer)
 		u.run(t, newer, "ALTER TABLE plans ADD CHECK (price >= 0)")
 		u.run(t, older, "CREATE INDEX ON users (visits)")
@@ -119,6 +121,7 @@ func (u *releaseUpgrade) newAlone(t *testing.T) {
 	u.options.Binary = proxyBin
 	c := clusterFor(t, u.options)
 	ctl := &controller{t, u.ctl, c.Proxies[0].Admin}
+	awaitUpgradeState(t, ctl.dsn, "not due")
 	ctl.ok("shard", "add", "s3", "--dsn", c.Spares[0].DSN)
 	ctl.ok("split", "s2", "--to", "s3", "--wait", "--finish")
 	u.write(t, c.DSN())

@@ -18,6 +18,14 @@ const (
 	catalogNameOfLevelZero = "shardproxy catalog"
 )
 
+func awaitUpgradeState(t *testing.T, console, want string) {
+	t.Helper()
+	waitFor(t, "SHOW LEVEL says that an upgrade is "+want, func() bool {
+		rows, err := rowsAt(t.Context(), console, "SHOW LEVEL")
+		return err == nil && rows[0][2] == want
+	})
+}
+
 func TestUpgrade(t *testing.T) {
 	needCluster(t)
 	c := clusterFor(t, harness.Options{Binary: proxyBin, Shards: 2, Args: []string{"--servers", "1", "--spare", "1", "--proxies", "2"}})
@@ -61,10 +69,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	defer conn.Close(t.Context())
 	want(0, "", "fence", "install")
-	waitFor(t, "status says that an upgrade is due", func() bool {
-		rows, err := rowsAt(t.Context(), c.Proxies[0].Admin, "SHOW LEVEL")
-		return err == nil && rows[0][2] == "due"
-	})
+	awaitUpgradeState(t, c.Proxies[0].Admin, "due")
 	want(0, "feature level 0 upgrade due", "status")
 	want(0, "an upgrade is due", "doctor")
 	const named = "older proxies still run: a proxy that uses the catalog as "

@@ -9,8 +9,12 @@ import (
 // Level 0 is that of the proxies that know no levels.
 type Level int
 
-// KnownLevel is the feature level of this program. The program serves no cluster of another level.
-const KnownLevel Level = 7
+const (
+	// KnownLevel is the feature level of this program: new and upgraded clusters get it.
+	KnownLevel Level = 7
+	// LowestServedLevel is the lowest level that this program serves. From there, clients work during an upgrade.
+	LowestServedLevel Level = 6
+)
 
 // Levels is what a shard says of its feature level. An upgrade raises Needed first, and Installed at its end.
 type Levels struct {
@@ -61,8 +65,14 @@ func (l Levels) StoreSQL() string {
 	return "COMMENT ON VIEW shardproxy.fence IS " + Literal(l.Comment())
 }
 
-// UpgradeDue reports whether shardctl upgrade of this program has work to do on the shard.
-func (l Levels) UpgradeDue() bool { return l.Installed < KnownLevel }
+// UpgradeAvailable reports whether shardctl upgrade of this program would raise the level of the shard.
+func (l Levels) UpgradeAvailable() bool { return l.Installed < KnownLevel }
+
+// UpgradeBegun reports whether an upgrade has locked older proxies out, and is still running or was interrupted.
+func (l Levels) UpgradeBegun() bool { return l.Installed < l.Needed }
+
+// UpgradeDue reports whether the shard needs shardctl upgrade before this program can serve it.
+func (l Levels) UpgradeDue() bool { return l.Installed < LowestServedLevel }
 
 // UpgradeDue reports whether the cluster needs shardctl upgrade before this program can serve it. It is also true until the schema has been read.
 func (s *Snapshot) UpgradeDue() bool {

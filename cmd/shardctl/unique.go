@@ -20,7 +20,7 @@ Clients go on working. Unique indexes that are created through a proxy later hol
 
 Values that several rows have are listed; their index stays as it was until you have changed the rows and repeat the command.
 If the command is interrupted, repeat it: it goes on with what is missing.
-If an upgrade is due, it does what shardctl upgrade does, and so refuses while older proxies run.
+If an upgrade is due or has begun, it does what shardctl upgrade does, and so refuses while older proxies run.
 
 Exit status: 0 all unique indexes hold over all shards; 1 standard error counts those that do not.`,
 		Example: "  shardctl unique build",

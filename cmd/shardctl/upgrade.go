@@ -12,7 +12,7 @@ func (o *options) upgradeCommand() *cobra.Command {
 		Use: "upgrade", Short: "Bring the shards to the feature level of the proxies, once all have the new version",
 		Args: between(0, 0), ValidArgsFunction: cobra.NoFileCompletions,
 		Long: `Raises the feature level of the cluster to that of the proxy that you ask. Older proxies stop serving within five seconds, for good.
-The shards get their fences, their global indexes and the functions of the new version. New proxies serve clients from then on.
+The shards get their fences, their global indexes and the functions of the new version. From level 6 on, clients work meanwhile.
 It may have to read all rows of a table, and prints its progress to standard error.
 
 While older proxies run, it changes nothing and names them. If the command is interrupted, repeat it.

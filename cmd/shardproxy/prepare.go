@@ -21,14 +21,15 @@ import (
 )
 
 const (
-	prepareAgain  = time.Second           // pause after a failure that may pass
-	surveyPause   = 50 * time.Millisecond // for each shard, between two surveys of a proxy that waits for the operator
-	levelAgain    = 50 * time.Millisecond // between two looks at the schema in force, which ask no server
-	progressEvery = 5 * time.Second       // between two lines of the log about a step that takes long
-	devMendTime   = time.Minute           // for a dev cluster that lacks nothing essential. Even a slow machine needs less
+	prepareAgain   = time.Second           // pause after a failure that may pass
+	surveyPause    = 50 * time.Millisecond // for each shard, between two surveys of a proxy that waits for the operator
+	surveyPauseMax = 10 * time.Second      // for all shards: clients wait that long after an obstacle has gone
+	levelAgain     = 50 * time.Millisecond // between two looks at the schema in force, which ask no server
+	progressEvery  = 5 * time.Second       // between two lines of the log about a step that takes long
+	devMendTime    = time.Minute           // for a dev cluster that lacks nothing essential. Even a slow machine needs less
 )
 
-// prepare returns when the cluster has the feature level of this program. It upgrades the cluster where that is safe, and else waits for shardctl upgrade.
+// prepare returns when this program can serve the cluster. It upgrades a cluster of too low a level where that is safe, and else waits for shardctl upgrade.
 // A new cluster takes the same way: shardctl init cannot prepare it, because the service user must own what is installed.
 func (s *service) prepare(ctx context.Context) error {
 	defer s.server.Level.SetObstacle("")
@@ -51,12 +52,17 @@ func (s *service) prepare(ctx context.Context) error {
 			return fmt.Errorf("the cluster needs shardctl upgrade, so this version cannot take over from a running process: %s", obstacle)
 		case obstacle != "":
 			s.noteObstacle(obstacle)
-			limited, cancel := context.WithTimeout(ctx, max(prepareAgain, surveyPause*time.Duration(len(s.server.Snapshot().Shards))))
+			limited, cancel := context.WithTimeout(ctx, surveyInterval(len(s.server.Snapshot().Shards)))
 			_ = s.awaitUpgrade(limited) // the loop asks again
 			cancel()
 		}
 	}
 	return nil
+}
+
+// surveyInterval returns the pause between two surveys, each of which connects to all shards.
+func surveyInterval(shards int) time.Duration {
+	return min(max(prepareAgain, surveyPause*time.Duration(shards)), surveyPauseMax)
 }
 
 // noteObstacle tells the log, /readyz and clients that the proxy waits for the operator.
@@ -111,7 +117,7 @@ func serveDev(ctx context.Context, file string, ready func()) error {
 	return cmp.Or(err, early)
 }
 
-// prepareDev is prepare for a dev cluster, which has no other users. It also adapts the fences to new rules.
+// prepareDev is prepare for a dev cluster, which has no other users. It also adapts the fences to new rules, and takes an available upgrade.
 func (s *service) prepareDev(ctx context.Context) error {
 	u := s.upgrader()
 	if snap := s.server.Snapshot(); snap.UpgradeDue() {

@@ -20,8 +20,8 @@ func (s *service) upgrader() *upgrade.Upgrader {
 	return u
 }
 
-// whileCurrent returns run, which then waits until the cluster has the level of this proxy, and ends when the cluster needs a newer proxy.
-// A proxy of another level must leave the work on the shards to others.
+// whileCurrent returns run, which then waits until this proxy can serve the cluster, and ends when the cluster needs a newer proxy.
+// A proxy that cannot serve must leave the work on the shards to others.
 func (s *service) whileCurrent(run func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
@@ -40,7 +40,7 @@ func (s *service) whileCurrent(run func(context.Context) error) func(context.Con
 	}
 }
 
-// awaitUpgrade returns when the schema in force has the level of this proxy, or with the error of ctx.
+// awaitUpgrade returns when the schema in force has a level that this proxy serves, or with the error of ctx.
 func (s *service) awaitUpgrade(ctx context.Context) error {
 	for s.server.Snapshot().UpgradeDue() {
 		if err := sleep.For(ctx, levelAgain); err != nil {

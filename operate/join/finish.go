@@ -133,6 +133,9 @@ func (a *addition) settle(ctx context.Context, joining topology.Epoch, before []
 	if err := a.ended(ctx, before); err != nil {
 		return err
 	}
+	if err := a.refuseUpgrade(ctx); err != nil { // a later upgrade finds the shard in the map
+		return err
+	}
 	if err := a.sameSchema(ctx); err != nil {
 		return err
 	}

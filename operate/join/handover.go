@@ -106,7 +106,7 @@ func (h *handover) prepare(ctx context.Context) error {
 	if err := h.check(ctx); err != nil {
 		return err
 	}
-	differences, err := h.differences(ctx)
+	differences, err := h.differences(ctx, nil)
 	if err != nil {
 		return err
 	}

@@ -141,6 +141,9 @@ func (a *addition) prepare(ctx context.Context) error {
 		return refuse(notInState, "shardctl upgrade, then repeat this.",
 			"the unique index %s has no global index yet, so two shards could store the same value", lacking[0].Unique.Name)
 	}
+	if err := a.refuseUpgrade(ctx); err != nil {
+		return err
+	}
 	a.tables = tablesOf(a.schema, topology.OnEvery)
 	if err := a.pastTriggers(ctx, a.tables); err != nil {
 		return err

@@ -51,14 +51,15 @@ func (k RestoreKind) String() string {
 // restoration is the work to bring one shard back. In its addition, new is the restored shard, and old is another shard.
 type restoration struct {
 	addition
-	catalog *catalog.Catalog
-	snap    *topology.Snapshot
-	id      topology.ShardID
-	behind  bool                // the fence is older than the map
-	came    []topology.KeyRange // the ranges that the shard got after the backup
-	notes   []RestoreNote
-	sharded []*table
-	fetches []fetch
+	catalog  *catalog.Catalog
+	snap     *topology.Snapshot
+	id       topology.ShardID
+	behind   bool                // the fence is older than the map
+	outdated bool                // the backup is from before the last upgrade
+	came     []topology.KeyRange // the ranges that the shard got after the backup
+	notes    []RestoreNote
+	sharded  []*table
+	fetches  []fetch
 }
 
 // PlanRestore returns what Restore would do to a shard, and what it could not bring back.
@@ -86,9 +87,7 @@ func (j *Joiner) Restore(ctx context.Context, shard string, who catalog.Actor, n
 		for i, d := range different {
 			objects[i] = d.Object + " " + d.Detail
 		}
-		return nil, nil, refuse(notInState,
-			"Change it on the shard, by a direct connection: clients are kept away from there. shardctl schema diff tells more. Then repeat the command.",
-			"shard %s has another schema than %s: %s", shard, r.old.name, some(objects))
+		return nil, nil, r.refuseSchema(objects)
 	}
 	if r.snap, err = r.apply(ctx, topology.BurnEpoch{}); err != nil {
 		return nil, nil, err
@@ -99,13 +98,20 @@ func (j *Joiner) Restore(ctx context.Context, shard string, who catalog.Actor, n
 	return r.snap, slices.Concat(r.notesOf(RestoreLost), r.notesOf(RestoreNewer)), nil
 }
 
+func (r *restoration) refuseSchema(differences []string) error {
+	return refuse(notInState,
+		"Change it on the shard, by a direct connection: clients are kept away from there. shardctl schema diff tells more. Then repeat the command.",
+		"shard %s has another schema than %s: %s", r.shard.Name, r.old.name, some(differences))
+}
+
 // bringBack does all steps. After an earlier attempt that has failed, it begins with the first step again.
 func (r *restoration) bringBack(ctx context.Context) error {
 	if err := fence.BeginRestore(ctx, r.new.query, fence.Restore{Epoch: r.snap.Epoch, Came: r.came}, r.who.User); err != nil {
 		return err
 	}
 	for _, step := range []func(context.Context) error{
-		r.endTransactions, r.dropStreams, r.setFence, r.deleteForeign, r.fetchRows, r.copyReference, r.passNumbers, r.refreshOwnViews, r.proveRows,
+		r.endTransactions, r.dropStreams, r.upgradeShard, r.setFence,
+		r.deleteForeign, r.fetchRows, r.copyReference, r.passNumbers, r.refreshOwnViews, r.proveRows,
 	} {
 		if err := step(ctx); err != nil {
 			return err
@@ -131,8 +137,11 @@ func (r *restoration) setFence(ctx context.Context) error {
 	if err := unlessBusy(ctx, install); err != nil {
 		return err
 	}
-	// The backup may be from before an upgrade. Older proxies must stay away, and the doctor tells that the upgrade is due again.
+	// The backup may be from before an upgrade. Older proxies must stay away, and unless upgradeShard has run, the upgrade is due again.
 	needed := topology.Levels{Needed: r.schema.Levels.Needed, ByOwners: r.schema.Levels.ByOwners}
+	if r.outdated {
+		needed.Installed = r.schema.Levels.Installed
+	}
 	if err := unlessBusy(ctx, func() error { return fence.RaiseLevels(ctx, r.new.query, needed) }); err != nil {
 		return err
 	}

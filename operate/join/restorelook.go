@@ -14,6 +14,7 @@ import (
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
 	"shardproxy/topology/catalog"
+	"shardproxy/topology/fingerprint"
 	"shardproxy/topology/inspect"
 )
 
@@ -69,7 +70,7 @@ func (r *restoration) look(ctx context.Context) error {
 		return err
 	}
 	r.tables, r.sharded = tablesOf(r.schema, topology.OnEvery), tablesOf(r.schema, topology.OnOwner)
-	for _, part := range []func(context.Context) error{r.lookAtReplicas, r.lookAtRanges, r.lookAtSchema, r.lookAtTransactions} {
+	for _, part := range []func(context.Context) error{r.lookAtReplicas, r.lookAtRanges, r.lookAtLevel, r.lookAtSchema, r.lookAtTransactions} {
 		if err := part(ctx); err != nil {
 			return err
 		}
@@ -224,7 +225,7 @@ func (r *restoration) lookAtSchema(ctx context.Context) error {
 	if r.old == nil {
 		return nil
 	}
-	differences, err := r.differences(ctx)
+	differences, err := r.differences(ctx, func(d fingerprint.Difference) bool { return r.outdated && upgradeMayMend(d) })
 	for _, d := range differences {
 		r.tell(RestoreDiffers, "schema", -1, "%s", d)
 	}

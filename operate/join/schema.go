@@ -26,7 +26,7 @@ func (a *addition) makeSchema(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	differences, err := a.differences(ctx)
+	differences, err := a.differences(ctx, nil)
 	switch {
 	case err != nil:
 		return err
@@ -166,7 +166,7 @@ func toolFailed(what string, err error, said string) error {
 
 // sameSchema returns an error if the schemas differ in a way that makes statements do something else on the new shard.
 func (a *addition) sameSchema(ctx context.Context) error {
-	differences, err := a.differences(ctx)
+	differences, err := a.differences(ctx, nil)
 	if err != nil || len(differences) == 0 {
 		return err
 	}
@@ -178,7 +178,8 @@ func (a *addition) otherSchema(differences []string) error {
 		"the schema of the new shard is not that of %s: %s", a.old.name, some(differences))
 }
 
-func (a *addition) differences(ctx context.Context) (list []string, err error) {
+// differences lists the differences between the two schemas that matter. ignored may be nil.
+func (a *addition) differences(ctx context.Context, ignored func(fingerprint.Difference) bool) (list []string, err error) {
 	var found [2]*fingerprint.Fingerprint
 	for i, s := range []*session{a.old, a.new} {
 		if found[i], err = fingerprint.Read(ctx, s.query, s.name); err != nil {
@@ -186,7 +187,7 @@ func (a *addition) differences(ctx context.Context) (list []string, err error) {
 		}
 	}
 	for _, d := range fingerprint.Differences(found[0], found[1]) {
-		if !d.Lesser() {
+		if !d.Lesser() && (ignored == nil || !ignored(d)) {
 			list = append(list, d.String())
 		}
 	}

@@ -18,10 +18,16 @@ import (
 // survey is what the shards say of their levels. The levels differ after an interrupted upgrade, or the restore of an older backup.
 type survey struct {
 	lowest   topology.Levels
-	complete bool // some shard has topology.KnownLevel installed
+	highest  topology.Levels
 	unfenced bool // some shard has no fence
 	adopting bool // some shard has topology.Levels.Adopting
 }
+
+// complete reports whether all shards have fences, global indexes and a level that this program serves.
+func (s *survey) complete() bool { return !s.lowest.UpgradeDue() && !s.adopting }
+
+// begun reports whether some shard refuses older proxies already.
+func (s *survey) begun() bool { return s.highest.Needed == topology.KnownLevel }
 
 func (u *Upgrader) survey(ctx context.Context) (survey, error) {
 	s := survey{lowest: newest(false)}
@@ -34,7 +40,8 @@ func (u *Upgrader) survey(ctx context.Context) (survey, error) {
 			s.unfenced, err = true, nil
 		}
 		s.lowest = topology.Levels{Needed: min(s.lowest.Needed, l.Needed), Installed: min(s.lowest.Installed, l.Installed)}
-		s.complete, s.adopting = s.complete || !l.UpgradeDue(), s.adopting || l.Adopting
+		s.highest = topology.Levels{Needed: max(s.highest.Needed, l.Needed), Installed: max(s.highest.Installed, l.Installed)}
+		s.adopting = s.adopting || l.Adopting
 		return err
 	})
 	return s, err
@@ -47,29 +54,34 @@ func (u *Upgrader) Obstacle(ctx context.Context, inUse bool) (string, error) {
 	if err != nil || found.lowest.Needed == topology.KnownLevel { // older proxies are locked out already
 		return "", err
 	}
+	obstacle := u.obstacleOnShards(&found, inUse)
 	err = u.Proxies.RefuseOlder(ctx)
-	// After a restart of the catalog, older proxies need up to five seconds to connect again.
-	if inUse && !found.unfenced && !u.FileMap && !found.complete && len(u.Map().Moving()) == 0 {
+	if inUse && obstacle == "" { // after a restart of the catalog, older proxies need up to five seconds to connect again
 		for end := time.Now().Add(2 * u.LeaseTime); err == nil && time.Now().Before(end); {
 			err = cmp.Or(sleep.For(ctx, busyPause), u.Proxies.RefuseOlder(ctx))
 		}
 	}
 	if older, ok := errors.AsType[*OlderProxiesError](err); ok {
 		return "older proxies run: " + strings.Join(older.Names, "; "), nil
-	}
-	switch {
-	case err != nil:
+	} else if err != nil {
 		return "", err
-	case found.complete:
-		return "the shards have different feature levels, so one may be from an older backup", nil
-	case len(u.Map().Moving()) > 0:
-		return "key ranges are moving: let the earlier version finish the moves", nil
-	case inUse && found.unfenced:
-		return "tables have rows, and their first fences will refuse clients that write to the shards directly", nil
-	case inUse && u.FileMap:
-		return "tables have rows, and without a catalog older proxies cannot be found", nil
 	}
-	return "", nil
+	return obstacle, nil
+}
+
+// obstacleOnShards is Obstacle without the search for older proxies.
+func (u *Upgrader) obstacleOnShards(found *survey, inUse bool) string {
+	switch {
+	case !found.highest.UpgradeDue():
+		return "the shards have different feature levels, so one may be from an older backup"
+	case len(u.Map().Moving()) > 0:
+		return "key ranges are moving: let the earlier version finish the moves"
+	case inUse && found.unfenced:
+		return "tables have rows, and their first fences will refuse clients that write to the shards directly"
+	case inUse && u.FileMap:
+		return "tables have rows, and without a catalog older proxies cannot be found"
+	}
+	return ""
 }
 
 // preflight finds reasons for a failure while the proxies of the earlier version can still serve.

@@ -42,28 +42,65 @@ func (u *Upgrader) Upgrade(ctx context.Context, force bool, progress func(string
 			return nil, err
 		}
 	}
-	if !found.lowest.UpgradeDue() && !found.adopting {
+	if found.complete() && !found.lowest.UpgradeAvailable() {
 		return builder.Build(ctx, globalindex.Every)
 	}
-	if err := u.preflight(ctx, force); err != nil {
+	if err := u.begin(ctx, &found, force, progress); err != nil {
 		return nil, err
-	}
-	if err := u.installFences(ctx, progress); err != nil {
-		return nil, err
-	}
-	if err := u.raise(ctx, topology.Levels{Needed: topology.KnownLevel}); err != nil {
-		return nil, err
-	}
-	if !u.New { // also if no older proxy was found: one may be cut off from gossip and catalog
-		if err := sleep.For(ctx, u.LeaseTime); err != nil {
-			return nil, err
-		}
 	}
 	results, err := builder.Build(ctx, globalindex.Every)
+	if err == nil && !u.New {
+		err = builder.Renew(ctx)
+	}
+	if err == nil && found.complete() { // older proxies have worked with these fences until now
+		err = u.installFences(ctx, progress)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return results, u.raise(ctx, newest(u.New))
+}
+
+// ErrMoving says that an upgrade cannot begin. An older proxy may be running the moves, and a cutover keeps the fences from being renewed.
+var ErrMoving = errors.New("the upgrade cannot begin while key ranges are moving")
+
+// begin returns when all shards have fences, and no older proxy serves any more.
+func (u *Upgrader) begin(ctx context.Context, found *survey, force bool, progress func(string)) error {
+	switch {
+	case !found.complete():
+		if err := u.preflight(ctx, force); err != nil {
+			return err
+		}
+		if err := u.installFences(ctx, progress); err != nil {
+			return err
+		}
+	case !found.highest.UpgradeAvailable():
+		return nil // an earlier upgrade has done so. A shard from an older backup keeps its Needed, by which proxies recognize it
+	case !found.begun() && len(u.Map().Moving()) > 0:
+		return ErrMoving
+	default:
+		if err := u.Preflight(ctx); err != nil {
+			return err
+		}
+	}
+	if err := u.raise(ctx, topology.Levels{Needed: topology.KnownLevel}); err != nil || u.New {
+		return err
+	}
+	return sleep.For(ctx, u.LeaseTime) // also if no older proxy was found: one may be cut off from gossip and catalog
+}
+
+// BuildIndexes builds the missing global indexes. It is Upgrade, except that a cluster which older proxies can serve keeps its level and its functions.
+func (u *Upgrader) BuildIndexes(ctx context.Context, progress func(string)) ([]globalindex.Result, error) {
+	found, err := u.survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !found.complete() || found.begun() {
+		return u.Upgrade(ctx, false, progress)
+	}
+	builder := *u.Builder
+	builder.Progress, builder.KeepFunctions = progress, true
+	return builder.Build(ctx, globalindex.Every)
 }
 
 func newest(byOwners bool) topology.Levels {
@@ -118,7 +155,7 @@ func (u *Upgrader) PlaceByOwners(ctx context.Context, on bool) error {
 	if err != nil {
 		return err
 	}
-	if found.unfenced || on && (found.lowest.UpgradeDue() || found.adopting) {
+	if found.unfenced || on && !found.complete() {
 		return ErrUpgradeDue
 	}
 	return u.change(ctx, func(query inspect.Query) error { return fence.SetByOwners(ctx, query, on) })

@@ -135,7 +135,7 @@ func (s *Map) askFence(b *Branch, last *backend.Lease) (*backend.Lease, error) {
 	if b.Conn.Status == 'E' {
 		return &backend.Lease{At: time.Now()}, nil // the transaction has failed there: only its end can follow
 	}
-	lease, latest, err := s.cluster.Level.ReadLease(s.client.ShardName(b.Shard), last != nil, b.Run)
+	lease, latest, err := s.cluster.Level.ReadLease(s.client.ShardName(b.Shard), last != nil, outside, b.Run)
 	if server, ok := err.(*lane.ServerError); ok {
 		err = wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s cannot be read: %s", s.client.ShardName(b.Shard), server.Message).
 			WithHint("shardctl fence check tells what is wrong with it.")
@@ -146,7 +146,7 @@ func (s *Map) askFence(b *Branch, last *backend.Lease) (*backend.Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	if outside || latest {
+	if latest {
 		if before := pool.Lease(); before != nil && before.Epoch > lease.Epoch {
 			// The epoch went back: a dump may have been restored on the server. New connections are checked for that.
 			s.cluster.Pools.Reconnect(func(p *backend.Pool) bool { return p.Shard() == pool.Shard() })

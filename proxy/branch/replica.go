@@ -71,7 +71,7 @@ func (s *Set) ConfirmReplicas() error {
 			continue
 		}
 		shard := s.client.ShardName(b.Shard)
-		lease, _, err := s.cluster.Level.ReadLease(shard, false, b.Run)
+		lease, _, err := s.cluster.Level.ReadLease(shard, false, false, b.Run)
 		if err == nil && lease.Epoch > s.client.StampEpoch() {
 			err = wire.Errorf(wire.CodeSerializationFailure, "key ranges of shard %s have moved", shard)
 		}

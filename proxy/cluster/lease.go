@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"time"
 
 	"shardproxy/proxy/backend"
@@ -36,9 +37,10 @@ func (s *Cluster) Leases() []LeaseInfo {
 }
 
 // ReadLease asks a node of a shard for the epoch of its fence. It refuses a shard of another feature level, such as one from an old backup.
-// known says that the node has given a lease before. latest is false if the query may have read from an older snapshot.
-func (g *LevelGuard) ReadLease(shard string, known bool, query func(sql string) ([][]string, error)) (_ *backend.Lease, latest bool, _ error) {
-	at := time.Now()
+// known says that the node has given a lease before, and outside that query runs outside of a transaction.
+// latest is false if the query may have read from an older snapshot.
+func (g *LevelGuard) ReadLease(shard string, known, outside bool, query func(sql string) ([][]string, error)) (_ *backend.Lease, latest bool, _ error) {
+	at, least := time.Now(), g.current.Load().Schema.Levels.Installed
 	if !known {
 		if rows, err := query(fence.HasLevels); err != nil {
 			return nil, false, err
@@ -53,8 +55,12 @@ func (g *LevelGuard) ReadLease(shard string, known bool, query func(sql string) 
 	if len(rows) != 1 || len(rows[0]) != 3 {
 		return nil, false, wire.Errorf(wire.CodeCannotConnectNow, "the fence of shard %s is empty", shard).WithHint("shardctl fence install mends it.")
 	}
-	if refusal := g.Note(topology.ParseLevels(rows[0][2])); refusal != nil {
+	if latest = outside || rows[0][1] == "read committed"; !latest {
+		least = 0 // the snapshot may be older than an upgrade
+	}
+	levels := topology.ParseLevels(rows[0][2])
+	if refusal := cmp.Or(g.Note(levels), g.checkAgainstSchema(shard, levels, least)); refusal != nil {
 		return nil, false, refusal
 	}
-	return &backend.Lease{At: at, Epoch: topology.Epoch(backend.ParseUint(rows[0][0]))}, rows[0][1] == "read committed", nil
+	return &backend.Lease{At: at, Epoch: topology.Epoch(backend.ParseUint(rows[0][0]))}, latest, nil
 }

@@ -8,7 +8,8 @@ import (
 	"shardproxy/wire"
 )
 
-// LevelGuard lets clients in only while the shards have exactly the feature level of this program. So no other code that serves clients asks for a level.
+// LevelGuard lets clients in only while the shards have a feature level that this program serves. Other code asks only for the level of the
+// schema, which is that of the first shard.
 //
 //	upgrade due ◄──► serving ──a shard needs a higher level──► too old, until the proxy is replaced
 type LevelGuard struct {
@@ -33,6 +34,19 @@ func (g *LevelGuard) Note(levels topology.Levels) *wire.Error {
 		return refusal
 	}
 	return errUpgradeDue("a shard") // it is from an older backup; the other shards go on serving
+}
+
+// checkAgainstSchema refuses a shard whose levels no upgrade can explain: that shard or the first one is from an older backup.
+// An upgrade raises Needed on all shards before any Installed, and Installed on the first shard last.
+// least is the level that the schema had installed before the shard was asked.
+func (g *LevelGuard) checkAgainstSchema(shard string, levels topology.Levels, least topology.Level) *wire.Error {
+	switch schema := g.current.Load().Schema; {
+	case levels.Installed < least:
+		return errUpgradeDue("shard " + shard)
+	case schema.Origin != "" && levels.Installed > schema.Levels.Needed:
+		return errUpgradeDue("the first shard")
+	}
+	return nil
 }
 
 // Refusal returns the error for all clients, nil while the level is no reason to refuse them.

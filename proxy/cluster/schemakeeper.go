@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shardproxy/internal/sleep"
+	"shardproxy/internal/timelimit"
 	"shardproxy/proxy/backend"
 	"shardproxy/shard/fence"
 	"shardproxy/topology"
@@ -113,13 +114,29 @@ func (k *SchemaKeeper) run(ctx context.Context) {
 		due := !k.partly.IsZero() && time.Since(k.partly) > wholeAfter
 		k.mu.Unlock()
 		cancel()
-		if k.missed.Swap(false) || k.level.UpgradeDue() { // without a catalog, nobody announces an upgrade by another proxy
+		if k.missed.Swap(false) || k.level.UpgradeDue() || k.levelsChanged(ctx) { // without a catalog, nobody announces an upgrade by another proxy
 			k.Changed()
 		}
 		if due && !k.confirming.Swap(true) {
 			go k.confirm()
 		}
 	}
+}
+
+// levelsChanged reports whether the first shard has other feature levels than the schema. It asks only while an upgrade is available.
+func (k *SchemaKeeper) levelsChanged(ctx context.Context) (changed bool) {
+	now := k.current.Load()
+	if now.UpgradeDue() || !now.Schema.Levels.UpgradeAvailable() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, timelimit.Of(RenewTime))
+	defer cancel()
+	_ = k.service.On(ctx, &now.Shards[0], func(c *backend.Conn) error { // run asks again
+		rows, err := c.Rows(ctx, "SELECT "+topology.LevelsSQL)
+		changed = err == nil && topology.ParseLevels(rows[0][0]) != now.Schema.Levels
+		return err
+	})
+	return changed
 }
 
 // confirm reads the whole schema in the background, after partial reads. If the schema changes meanwhile, it drops its result, and runs again later.

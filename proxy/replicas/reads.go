@@ -94,7 +94,7 @@ func renewLease(ctx context.Context, of *cluster.Cluster, shard *topology.Shard,
 	defer cancel()
 	var lease *backend.Lease
 	err := of.Service.On(ctx, shard, func(c *backend.Conn) (err error) {
-		lease, _, err = of.Level.ReadLease(shard.Name, pool.Lease() != nil, func(sql string) ([][]string, error) { return c.Rows(ctx, sql) })
+		lease, _, err = of.Level.ReadLease(shard.Name, pool.Lease() != nil, true, func(sql string) ([][]string, error) { return c.Rows(ctx, sql) })
 		return err
 	})
 	if err != nil {
