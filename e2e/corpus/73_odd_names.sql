@@ -56,3 +56,32 @@ INSERT INTO "O $b$%s"."c DEFERRABLE%" VALUES (1, 5, 5, 5, 5)
 DROP TABLE "O $b$%s"."c DEFERRABLE%", "O $b$%s"."q%L$b$", "O $b$%s"."t$b$%I'\$f$$$"
 
 DROP SCHEMA "O $b$%s"
+
+--- Words that only PL/pgSQL reserves, and a shard key whose type refuses NULL
+
+CREATE DOMAIN odd_user AS int NOT NULL
+
+CREATE TABLE odd_parents (user_id odd_user, by int, loop int, begin int UNIQUE, PRIMARY KEY (by, loop))
+
+CREATE TABLE odd_children (user_id int NOT NULL, by int, loop int, while int REFERENCES odd_parents (begin) ON DELETE CASCADE,
+FOREIGN KEY (by, loop) REFERENCES odd_parents ON DELETE CASCADE ON UPDATE CASCADE)
+
+INSERT INTO odd_parents SELECT g, g, g, g FROM generate_series(1, 5) g
+
+INSERT INTO odd_children SELECT u, g, g, g FROM generate_series(1, 4) g, generate_series(1, 4) u
+
+INSERT INTO odd_children SELECT u, 5, 5, 5 FROM generate_series(1, 4) u
+
+INSERT INTO odd_children VALUES (1, 1, 2, 1)
+
+UPDATE odd_children SET by = 2, loop = 2 WHERE while = 1
+
+UPDATE odd_parents SET loop = 9 WHERE by = 3
+
+DELETE FROM odd_parents WHERE by = 2
+
+SELECT * FROM odd_children WHERE while IN (1, 3)
+
+DROP TABLE odd_children, odd_parents
+
+DROP DOMAIN odd_user

@@ -13,7 +13,7 @@ func (tx *Transaction) TakeReport(b *Branch) (globalindex.Report, error) {
 	if b.report = nil; err != nil {
 		return r, err
 	}
-	b.Reports, b.HasReported = r.More, true
+	b.Reports = r.More
 	if r.XID != "" {
 		b.identity = transaction.Identity{XID: r.XID, History: r.History}
 		b.noteIdentity(false)

@@ -83,7 +83,7 @@ type inBlock struct {
 	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD, or has a table of collected rows
 	read    bool // it has read rows or entries
 
-	HasReported bool // only then can its foreign keys be waiting for keys: see TakeReport
+	onlyParents bool // it has done nothing but lock parents of rows of other shards: see LocksParents
 
 	// Statements for entries do a part of the commit in two phases ahead. These are names of that commit: see Transaction.gidFor.
 	recordOf string             // the shard has the record of its decision
@@ -123,7 +123,7 @@ func (b *Branch) discarded() {
 
 // Writes notes that the branch writes rows of these shard keys.
 func (b *Branch) Writes(keys router.Keys) {
-	b.Wrote, b.locking, b.onlyEntries = true, true, false
+	b.Wrote, b.locking, b.onlyEntries, b.onlyParents = true, true, false, false
 	b.keys.Add(keys)
 }
 
@@ -131,6 +131,14 @@ func (b *Branch) Writes(keys router.Keys) {
 func (b *Branch) WritesEntries(keys router.Keys, locks bool) {
 	b.Wrote, b.Changed, b.onlyEntries, b.locking = true, true, b.onlyEntries || !b.Wrote, b.locking || locks
 	b.keys.Add(keys)
+}
+
+// LocksParents is Writes for a call that locks parents. The caller sets Changed unless their counterparts lead to the new children already.
+// The locks alone need no commit in two phases. They must last until the children's shards have the keys, which the question of findWriters proves.
+func (b *Branch) LocksParents() {
+	only := (b.onlyParents || !b.Wrote) && b.identity.XID == ""
+	b.Writes(router.Keys{})
+	b.onlyParents = only
 }
 
 // NoteUse notes that the current round uses the branch.

@@ -225,7 +225,7 @@ func (tx *Transaction) checkEntries() error {
 
 // mustTakePart reports whether the commit on a branch is known to have an effect. A notification has no transaction id before that.
 func (tx *Transaction) mustTakePart(b *Branch) bool {
-	return b.Changed || b.identity.XID != "" || b.Temporary || b.Shard == topology.FirstShard && tx.set.held.notifies
+	return b.Changed || b.identity.XID != "" && !b.onlyParents || b.Temporary || b.Shard == topology.FirstShard && tx.set.held.notifies
 }
 
 // findWriters returns the branches that must commit atomically. If the answers to the client's statements have not shown which these are, it asks the shards.

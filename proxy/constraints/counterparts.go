@@ -217,7 +217,7 @@ func (s *Settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 	if tagged {
 		call = s.branches.Caller().AddCounterparts(keys, array, children.Arrays(1)[0])
 	}
-	b.Writes(router.Keys{})
+	b.LocksParents()
 	if err := b.Call(call); err != nil {
 		return err
 	}
@@ -230,8 +230,25 @@ func (s *Settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 	if copied && len(b.Rows) > 0 {
 		return errCopiedCounterparts
 	}
+	existed := false
 	for _, row := range b.Rows {
-		found[row[0]], b.Changed = true, true // the lock has given the transaction an id
+		if existed = row[0] == globalindex.AllExisted; !existed {
+			found[row[0]] = true
+		}
 	}
+	onlyLocked := existed && !slices.ContainsFunc(wanted, func(w wantedKey) bool { return !w.Known }) && s.leadToChildren(keys, wanted)
+	b.Changed = b.Changed || len(b.Rows) > 0 && !onlyLocked
 	return nil
+}
+
+// leadToChildren reports whether new rows want these keys, and their counterparts alone lead a DELETE of the parents to the shards of these rows.
+func (s *Settler) leadToChildren(keys string, wanted []wantedKey) bool {
+	if s.changes.moves || s.changes.recounts {
+		return false
+	}
+	referrers := s.branches.Schema.Current().Referrers(keys)
+	return !slices.ContainsFunc(wanted, func(w wantedKey) bool {
+		direct := func(r topology.Referrer) bool { return r.Tag == w.Tag && r.Table.Colocation == nil }
+		return w.Tag == 0 || w.from == topology.NoShard || !slices.ContainsFunc(referrers, direct)
+	})
 }

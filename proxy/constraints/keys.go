@@ -94,6 +94,11 @@ func (s *Settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[
 			of.gone.has, of.changed.has = make(map[string]bool), make(map[string]bool)
 			events[keys] = of
 		}
+		if event == globalindex.KeyWanted {
+			if b := s.branches.On(e.From); !slices.Contains(s.changes.wanting, b) {
+				s.changes.wanting = append(s.changes.wanting, b)
+			}
+		}
 		change := &of.gone
 		switch {
 		case event == globalindex.KeyWanted, event == globalindex.KeyGone && s.changes.moves:
@@ -139,7 +144,7 @@ func (s *Settler) settleKeys(ctx context.Context, events map[string]*keyEvents) 
 			}
 		}
 	}
-	for _, keys := range slices.Sorted(maps.Keys(events)) {
+	for n, keys := range slices.Sorted(maps.Keys(events)) {
 		of := events[keys]
 		for i, w := range of.wanted { // a child that the same statement has written has no counterpart yet, but must follow its parent
 			for _, change := range []*keyChange{&of.gone, &of.changed} {
@@ -149,7 +154,8 @@ func (s *Settler) settleKeys(ctx context.Context, events map[string]*keyEvents) 
 			}
 		}
 		if len(of.wanted) > 0 {
-			if err := s.addKeys(ctx, keys, of.wanted); err != nil {
+			last := n == len(events)-1 && of.gone.was.Rows+of.changed.was.Rows == 0 && !s.isReporting() && len(s.triggers.awaited) == 0
+			if err := s.addKeys(ctx, keys, of.wanted, last); err != nil {
 				return err
 			}
 		}
@@ -177,14 +183,14 @@ func (s *Settler) settleKeys(ctx context.Context, events map[string]*keyEvents) 
 
 // checkKeys has the foreign keys checked that have waited for their keys.
 func (s *Settler) checkKeys() error {
-	orphan := s.changes.orphan
-	s.changes.keysAdded, s.changes.orphan = false, nil
+	orphan, wanting := s.changes.orphan, s.changes.wanting
+	s.changes.keysAdded, s.changes.orphan, s.changes.wanting = false, nil, nil
 	s.changes.reports = true // all keys were looked for: a violation is final, and the round must not run again
 	defer func() { s.changes.reports = false }()
 	check := s.cluster.Schema.Statement(globalindex.CheckKeys(true))
 	var branches []*branch.Branch
 	for _, b := range s.branches.All {
-		if b.Begun && b.Node == nil && b.HasReported {
+		if b.Begun && b.Node == nil && slices.Contains(wanting, b) {
 			b.Ask(check, lane.BindNothing)
 			if err := s.fanout.PushOwn(b); err != nil {
 				return err
@@ -225,8 +231,8 @@ func (s *Settler) keyShards(ctx context.Context) ([]topology.ShardID, error) {
 	}
 }
 
-// addKeys finds the parents with some keys, and gives the shards of their children these keys.
-func (s *Settler) addKeys(ctx context.Context, keys string, wanted []wantedKey) error {
+// addKeys finds the parents with some keys, and gives the shards of their children these keys. last says that no reported change of keys follows.
+func (s *Settler) addKeys(ctx context.Context, keys string, wanted []wantedKey, last bool) error {
 	s.changes.keysAdded = true
 	found, err := s.lockParents(ctx, keys, wanted)
 	if err != nil {
@@ -236,8 +242,9 @@ func (s *Settler) addKeys(ctx context.Context, keys string, wanted []wantedKey) 
 	everywhere := table == nil || table.Kind.Replicated() || slices.ContainsFunc(s.branches.Schema.Current().Referrers(keys), func(r topology.Referrer) bool {
 		return r.Table.Kind.Replicated() && slices.ContainsFunc(wanted, func(w wantedKey) bool { return w.Tag == r.Tag && !w.moved }) // all shards get its rows
 	})
-	lists := make(map[topology.ShardID]*rowbuf.Buffer)
+	placed := make(map[topology.ShardID][]wantedKey)
 	var unplaced []globalindex.Counterpart
+	var unplacedKeys rowbuf.Buffer
 	for _, w := range wanted {
 		switch {
 		case !found[string(w.Key)] && w.moved:
@@ -258,24 +265,71 @@ func (s *Settler) addKeys(ctx context.Context, keys string, wanted []wantedKey) 
 			}
 			if w.from == topology.NoShard {
 				unplaced = append(unplaced, w.Counterpart)
+				unplacedKeys.AppendText(w.Key)
+			} else {
+				placed[w.from] = append(placed[w.from], w)
 			}
-			lists[w.from] = cmp.Or(lists[w.from], new(rowbuf.Buffer))
-			lists[w.from].AppendText(w.Key)
 		}
 	}
-	for _, shard := range slices.Sorted(maps.Keys(lists)) {
-		shards := []topology.ShardID{shard}
-		if shard == topology.NoShard {
-			shards, err = s.childShards(ctx, keys, unplaced)
-		}
+	if unplaced != nil {
+		shards, err := s.childShards(ctx, keys, unplaced)
 		if err == nil {
-			err = s.changeKeys(ctx, keys, shards, new(rowbuf.Buffer), lists[shard])
+			err = s.changeKeys(ctx, keys, shards, new(rowbuf.Buffer), &unplacedKeys)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	checks := last && !s.LacksParents() // a violation waits for checkKeys, as PostgreSQL finds a unique value that is taken first
+	for _, shard := range slices.Sorted(maps.Keys(placed)) {
+		if err := s.addKeysOn(ctx, shard, keys, placed[shard], checks); err != nil {
+			return err
+		}
+	}
 	return nil
+}
+
+// notedMax is the most references of one statement that a shard notes as locked. The next statement of a bulk load has other parents.
+const notedMax = 8
+
+// addKeysOn gives a shard keys that it has reported, and whose parents are locked. With checks, the same statement does the shard's part of checkKeys.
+func (s *Settler) addKeysOn(ctx context.Context, shard topology.ShardID, keys string, wanted []wantedKey, checks bool) error {
+	b, err := s.branches.Use(ctx, shard)
+	if err != nil {
+		return err
+	}
+	var none, list, references rowbuf.Buffer
+	for _, w := range wanted {
+		list.AppendText(w.Key)
+	}
+	caller := s.branches.Caller()
+	call := caller.ChangeKeys(keys, none.Arrays(1)[0], list.Arrays(1)[0], false)
+	if !s.changes.commitFollows && len(wanted) <= notedMax && s.branches.Schema.Current().Levels.Installed >= 7 && s.leadToChildren(keys, wanted) {
+		for _, w := range wanted {
+			references.AppendText(w.Reference(caller.Foreign))
+		}
+		call = caller.NoteLocked(call, references.Arrays(1)[0])
+	}
+	if checks {
+		call = call.ThenCheckKeys()
+		s.changes.wanting = slices.DeleteFunc(s.changes.wanting, func(other *branch.Branch) bool { return other == b })
+		s.changes.reports = true // as in checkKeys
+		defer func() { s.changes.reports = false }()
+	}
+	if err := s.sendKeys(b, call); err != nil {
+		return err
+	}
+	return s.keysAnswered([]*branch.Branch{b}, false)
+}
+
+// sendKeys sends a call that changes a table of keys.
+func (s *Settler) sendKeys(b *branch.Branch, call globalindex.Call) error {
+	b.Writes(router.Keys{})
+	b.Changed = true // most likely: the commit need not ask
+	if err := b.Call(call); err != nil {
+		return err
+	}
+	return s.fanout.PushOwn(b)
 }
 
 // changeKeys changes a table of keys on some shards: see globalindex.Caller.ChangeKeys. It waits for the first shard before it asks the others, so that
@@ -293,12 +347,7 @@ func (s *Settler) changeKeys(ctx context.Context, keys string, shards []topology
 			if err != nil {
 				return err
 			}
-			b.Writes(router.Keys{})
-			b.Changed = true // most likely: the commit need not ask
-			if err := b.Call(caller.ChangeKeys(keys, was, now, s.stmt.HasCopies(shard))); err != nil {
-				return err
-			}
-			if err := s.fanout.PushOwn(b); err != nil {
+			if err := s.sendKeys(b, caller.ChangeKeys(keys, was, now, s.stmt.HasCopies(shard))); err != nil {
 				return err
 			}
 			branches = append(branches, b)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"shardproxy/proxy/branch"
 	"shardproxy/proxy/firing"
 	"shardproxy/router"
 	"shardproxy/topology"
@@ -31,6 +32,8 @@ type changes struct {
 	met       rowConflicts // what its new rows have met, while key ranges move
 	orphan    error        // a row has no parent, though its foreign key may find the key: see orphanError
 	keysAdded bool         // shards have got keys for which foreign keys wait: see checkKeys
+
+	wanting []*branch.Branch // have reported missing keys, and have not checked their foreign keys since
 }
 
 // triggers is the state of a statement whose triggers leave deferred statements.

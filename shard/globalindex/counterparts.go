@@ -70,6 +70,19 @@ func (c *Counterpart) Children(foreign bool) []byte {
 	return text
 }
 
+// AllExisted is the last row of Caller.AddCounterparts if the shard has found all parents, and has added nothing. Shards below level 7 never send it.
+const AllExisted = ""
+
+// Reference returns the counterpart as Caller.NoteLocked takes it.
+func (c *Counterpart) Reference(foreign bool) []byte { return append(c.Children(foreign), c.Key...) }
+
+// NoteLocked extends a call that adds keys. Until the transaction ends, the shard need not report these references again. references is an array of
+// Counterpart.Reference. Only shards of level 7 have the function.
+func (c Caller) NoteLocked(call Call, references []byte) Call {
+	list := readEntries(fmt.Sprint("$", len(call.Params)+1), c.Foreign)
+	return Call{call.SQL + ", shardproxy_index.note_locked(" + list + ")", append(call.Params, references)}
+}
+
 // NewTag returns a tag for a foreign key.
 func NewTag() topology.Tag { return topology.Tag(1 + rand.Int32N(math.MaxInt32)) }
 

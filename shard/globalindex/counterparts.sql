@@ -54,43 +54,84 @@ DECLARE
 	parent text; -- the same for a row of the parent
 	head text;   -- a statement, before the name of the parent
 	tail text;   -- and behind it
+	variables text; -- of the functions that add counterparts
+	lock_parent text; -- their statements that lock the parent with key k, and set shardproxy_found
+	counterpart text; -- their query for the counterpart
+	add_counterpart text;
+	for_list text;
+	kept_plans CONSTANT text := ' SET row_security = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off';
 BEGIN
-	SELECT string_agg(format('k.%1$I OPERATOR(%2$s.%3$s) p.%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname), ' AND '),
-	       string_agg(format('k.%I OPERATOR(%s.%s) p.%I', a.attname, o.oprnamespace::regnamespace, o.oprname, b.attname), ' AND ')
+	SELECT string_agg(format('%s OPERATOR(%s.%s) p.%I', k, o.oprnamespace::regnamespace, o.oprname, a.attname), ' AND '),
+	       string_agg(format('%s OPERATOR(%s.%s) p.%I', k, o.oprnamespace::regnamespace, o.oprname, b.attname), ' AND ')
 	INTO same, parent FROM unnest(c.conkey, c.confkey, c.conppeqop) u(num, to_num, equals) JOIN pg_operator o ON o.oid = u.equals
-	JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute b ON b.attrelid = c.confrelid AND b.attnum = u.to_num;
-	head := format('WITH k AS MATERIALIZED (SELECT ($1::%s).*), locked AS (SELECT p.%I AS shardproxy_key FROM k, %s ', name, key, only_);
-	tail := format(' p WHERE %2$s AND %3$s FOR KEY SHARE OF p), added AS (INSERT INTO %1$s SELECT k.*, l.shardproxy_key, $2, $3 FROM k, locked l
-		WHERE NOT EXISTS (SELECT FROM %1$s p WHERE %4$s AND p.shardproxy_tag = $2 AND p.shardproxy_child = $3) ON CONFLICT DO NOTHING) SELECT EXISTS (SELECT FROM locked)', here, parent, owned, same);
-
-	-- This one locks the parent with a key until the transaction ends, and adds a counterpart. It is false if the shard owns no such parent.
-	PERFORM shardproxy_index.define(here || '(text, integer, bigint) RETURNS boolean SET row_security = off' || definer, format($b$
+	JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute b ON b.attrelid = c.confrelid AND b.attnum = u.to_num,
+	shardproxy_index.field_sql('k', a.attname) k;
+	variables := format($b$
 #variable_conflict use_column
 DECLARE
-	shardproxy_parent regclass := (SELECT x.confrelid FROM pg_constraint x WHERE x.conrelid = %1$L::regclass AND x.contype = 'f' AND x.conparentid = 0);
-	shardproxy_found boolean;
-BEGIN
+	k %s;
+	shardproxy_by int; -- the tag
+	shardproxy_to bigint; -- the hash of the children
+	shardproxy_row record; -- of the parent. A variable of the type of its shard key might refuse NULL
+	shardproxy_parent regclass;
+	shardproxy_found boolean;$b$, name);
+	lock_parent := format($b$
+	IF shardproxy_parent IS NULL THEN
+		SELECT x.confrelid INTO shardproxy_parent FROM pg_constraint x WHERE x.conrelid = %1$L::regclass AND x.contype = 'f' AND x.conparentid = 0;
+	END IF;
 	IF shardproxy_parent = to_regclass(%2$L) THEN
-		%3$s%2$s%4$s INTO shardproxy_found;
+		%3$s%2$s p %4$s INTO shardproxy_row;
 	ELSE -- the parent, or its schema, has another name by now
-		EXECUTE %3$L || shardproxy_parent::text || %4$L INTO shardproxy_found USING $1, $2, $3;
+		EXECUTE %3$L || shardproxy_parent::text || ' p, (SELECT ($1).*) k ' || %4$L INTO shardproxy_row USING k;
+	END IF;
+	shardproxy_found := shardproxy_row.locked IS TRUE;$b$, here, c.confrelid::regclass,
+		format('SELECT true AS locked, p.%I AS key FROM %s ', key, only_), format('WHERE %s AND %s FOR KEY SHARE OF p', parent, owned));
+	counterpart := format('SELECT FROM %s p WHERE %s AND p.shardproxy_tag = shardproxy_by AND p.shardproxy_child = shardproxy_to', here, same);
+	add_counterpart := format('INSERT INTO %s SELECT k.*, shardproxy_row.key, shardproxy_by, shardproxy_to
+		WHERE shardproxy_found AND NOT EXISTS (%s) ON CONFLICT DO NOTHING', here, counterpart);
+
+	-- This one locks the parent with a key until the transaction ends, and adds a counterpart. It is false if the shard owns no such parent.
+	PERFORM shardproxy_index.define(here || '(text, integer, bigint) RETURNS boolean' || kept_plans || definer, format($b$%s
+BEGIN
+	k := $1::%s;%s
+	IF shardproxy_found THEN
+		shardproxy_by := $2;
+		shardproxy_to := $3;
+		%s;
 	END IF;
 	RETURN shardproxy_found;
-END $b$, here, c.confrelid::regclass, head, tail));
+END $b$, variables, name, lock_parent, add_counterpart));
 
-	-- The same for a list of keys, and one of tags with hashes such as '7,-81'. It gives the keys that it has found. Committed children ('7,-81,old') need no
-	-- lock if they have their counterpart: a DELETE of the parent finds them.
-	PERFORM shardproxy_index.define(here || '(text[], text[]) RETURNS SETOF text SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off' || definer, format($b$
+	-- The same for a list of keys, and one of tags with hashes such as '7,-81'. It gives the keys that it has found, and then '' if all had their counterparts.
+	-- Committed children ('7,-81,old') need no lock if they have their counterpart: a DELETE of the parent finds them.
+	-- The INSERT also runs without a parent, so that the fence refuses a caller who looks here by an old map.
+	for_list := format($b$
+	shardproxy_all boolean := $1 <> '{}';
 BEGIN
-	RETURN QUERY SELECT u.key FROM unnest($1, $2) u(key, children), CAST(split_part(u.children, ',', 1) AS int) t(tag), CAST(split_part(u.children, ',', 2) AS bigint) c(child)
-		WHERE CASE WHEN u.children LIKE '%%,old' AND EXISTS (SELECT FROM CAST(u.key AS %2$s) k, %1$s p WHERE %3$s AND p.shardproxy_tag = t.tag AND p.shardproxy_child = c.child)
-			THEN true ELSE %1$s(u.key, t.tag, c.child) END;
-END $b$, here, name, same));
-	PERFORM shardproxy_index.define(here || '(text[], text[], bytea) RETURNS SETOF text' || definer, format($b$
-BEGIN
-	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
-	RETURN QUERY SELECT * FROM %1$s($1, $2);
-END $b$, here, 'change ' || keys || '/here'));
+	FOR shardproxy_n IN 1 .. cardinality($1) LOOP
+		k := $1[shardproxy_n]::%s;
+		shardproxy_by := split_part($2[shardproxy_n], ',', 1)::int;
+		shardproxy_to := split_part($2[shardproxy_n], ',', 2)::bigint;
+		IF $2[shardproxy_n] LIKE '%%,old' THEN
+			IF EXISTS (%s) THEN
+				RETURN NEXT $1[shardproxy_n];
+				CONTINUE;
+			END IF;
+		END IF;%s
+		%s;
+		shardproxy_all := shardproxy_all AND shardproxy_found AND NOT FOUND;
+		IF shardproxy_found THEN
+			RETURN NEXT $1[shardproxy_n];
+		END IF;
+	END LOOP;
+	IF shardproxy_all THEN
+		RETURN NEXT '';
+	END IF;
+END $b$, name, counterpart, lock_parent, add_counterpart);
+	PERFORM shardproxy_index.define(here || '(text[], text[]) RETURNS SETOF text' || kept_plans || definer, variables || for_list);
+	PERFORM shardproxy_index.define(here || '(text[], text[], bytea) RETURNS SETOF text' || kept_plans || definer, variables || format($b$
+	shardproxy_done text := shardproxy.demand_proof($3, %L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));$b$,
+		'change ' || keys || '/here') || for_list);
 
 	-- This one gives the shard a key. The lock keeps an upgrade from removing it as unused.
 	PERFORM shardproxy_index.define(name || '(text) RETURNS void' || definer, format($b$
@@ -151,7 +192,8 @@ END $make$;
 -- key_columns lists the columns of a foreign key as those of a row r, in the order of its table of keys. The foreign key may still lead to the parent.
 CREATE OR REPLACE FUNCTION shardproxy_index.key_columns(child regclass, name name, keys text, r text) RETURNS text LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-	RETURN (SELECT string_agg(format('%s.%I', r, a.attname), ', ' ORDER BY k.attnum) FROM pg_constraint c CROSS JOIN unnest(c.conkey, c.confkey) u(num, to_num)
+	RETURN (SELECT string_agg(shardproxy_index.field_sql(r, a.attname), ', ' ORDER BY k.attnum)
+	FROM pg_constraint c CROSS JOIN unnest(c.conkey, c.confkey) u(num, to_num)
 	JOIN pg_attribute a ON a.attrelid = c.conrelid AND a.attnum = u.num JOIN pg_attribute p ON p.attrelid = c.confrelid AND p.attnum = u.to_num
 	JOIN pg_attribute k ON k.attrelid = format('shardproxy_index.%I', keys)::regclass AND k.attname = p.attname WHERE c.conrelid = child AND c.conname = key_columns.name AND c.contype = 'f');
 END $$;
@@ -178,6 +220,16 @@ BEGIN
 	PERFORM shardproxy_index.tell(concat('shardproxy:want:', keys, '/here'), false, list);
 END $$;
 
+-- note_locked notes references such as '7,-81(5)' whose parents the transaction has locked, and whose counterparts and keys exist. Further rows with these
+-- references report nothing. Only the transaction itself can remove such a parent, and each function that removes keys then empties the setting.
+-- The last 16 are kept, as each new row reads the list.
+CREATE OR REPLACE FUNCTION shardproxy_index.note_locked(list text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+	done text;
+BEGIN
+	done := set_config('shardproxy.locked', (list || nullif(current_setting('shardproxy.locked', true), '')::text[])[:16]::text, true);
+END $$;
+
 -- arm_referrer gives a foreign key the trigger that sees to the counterparts of its rows. key is the shard key of child, or NULL. The trigger fires before the foreign key is checked.
 -- It also fires for rows that are copied to the shard, which needs their keys then.
 CREATE OR REPLACE FUNCTION shardproxy_index.arm_referrer(child regclass, name name, keys text, trigger text, tag int, key text, hash text) RETURNS void
@@ -196,11 +248,17 @@ DECLARE
 	shardproxy_value text;
 	shardproxy_ours boolean; -- the table's owner may use the table of keys; NULL: that is gone, with the foreign key
 	shardproxy_known boolean := true;
+	shardproxy_done text; -- an assignment is cheaper than PERFORM
 BEGIN
 	IF num_nulls(%1$s) > 0 OR TG_OP = 'UPDATE' AND record_image_eq(ROW(%2$s), ROW(%3$s)) THEN
 		RETURN NULL;
 	END IF;
 	shardproxy_value := ROW(%1$s)::text;
+	IF current_setting('shardproxy.locked', true) <> '' THEN
+		IF concat(%6$s, ',', %7$s, shardproxy_value) = ANY (current_setting('shardproxy.locked')::text[]) THEN
+			RETURN NULL;
+		END IF;
+	END IF;
 	shardproxy_ours := has_function_privilege(to_regprocedure(%4$L || '(text)'), 'EXECUTE');
 	IF shardproxy_ours IS NULL OR to_regclass(%4$L) IS NULL THEN
 		RETURN NULL;
@@ -213,14 +271,17 @@ BEGIN
 		RETURN NULL;
 	ELSIF shardproxy_ours THEN
 		IF %5$s(shardproxy_value, %6$s, %7$s) THEN
-			PERFORM %4$s(shardproxy_value);
+			shardproxy_done := %4$s(shardproxy_value);
 			RETURN NULL;
 		END IF;
-		shardproxy_known := EXISTS (SELECT FROM %4$s p WHERE %8$s);
+		PERFORM FROM %4$s p WHERE %8$s;
+		shardproxy_known := FOUND;
 	END IF;
-	PERFORM shardproxy_index.tell(%9$L, false, ARRAY[ROW(%6$s, %7$s, shardproxy_known, %1$s)::text]), set_config('shardproxy.wanting', '1', true);
+	shardproxy_done := shardproxy_index.tell(%9$L, false, ARRAY[ROW(%6$s, %7$s, shardproxy_known, %1$s)::text]);
+	shardproxy_done := set_config('shardproxy.wanting', '1', true);
 	RETURN NULL;
-END $b$, columns, concat(columns, ', NEW.' || quote_ident(key)), concat(shardproxy_index.key_columns(child, name, keys, 'OLD'), ', OLD.' || quote_ident(key)),
+END $b$, columns, concat_ws(', ', columns, shardproxy_index.field_sql('NEW', key)),
+		concat_ws(', ', shardproxy_index.key_columns(child, name, keys, 'OLD'), shardproxy_index.field_sql('OLD', key)),
 		table_of_keys, format('shardproxy_index.%I', keys || '/here'), tag, hash, same, 'shardproxy:want:' || keys || '/here'));
 	PERFORM shardproxy_index.hand_over(ARRAY[trigger], child);
 	IF NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = child AND t.tgname = trigger) THEN
@@ -300,7 +361,7 @@ BEGIN
 	INTO inside FROM pg_constraint f CROSS JOIN unnest(f.conkey, f.confkey) u(num, to_num) JOIN pg_attribute a ON a.attrelid = here AND a.attnum = u.num
 	JOIN pg_attribute b ON b.attrelid = f.confrelid AND b.attnum = u.to_num WHERE f.conrelid = here AND f.contype = 'f' AND f.conparentid = 0;
 	EXECUTE format('LOCK TABLE %s, %s IN EXCLUSIVE MODE', here, name);
-	PERFORM set_config('shardproxy.move', 'copy', true);
+	PERFORM set_config('shardproxy.move', 'copy', true), set_config('shardproxy.locked', '', true);
 	EXECUTE format('DELETE FROM %s k WHERE %s', here, inside);
 	EXECUTE format('SELECT EXISTS (SELECT FROM %s k WHERE %s)', name, inside) INTO used;
 	IF used THEN

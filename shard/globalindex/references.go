@@ -216,6 +216,11 @@ func CheckKeys(keysAdded bool) string {
 	return fmt.Sprintf("SELECT shardproxy_index.check_keys(%t)", keysAdded)
 }
 
+// ThenCheckKeys extends a call that adds the last missing keys by CheckKeys.
+func (c Call) ThenCheckKeys() Call {
+	return Call{c.SQL + ", shardproxy_index.check_keys(true)", c.Params}
+}
+
 // FollowConstraints returns the SQL that must follow the client's SET CONSTRAINTS.
 func FollowConstraints(names []string, deferred bool) string {
 	return fmt.Sprintf("SELECT shardproxy_index.follow_constraints(%s, %t)", array(names), deferred)

@@ -3,6 +3,13 @@
 -- Such a foreign key leads to a table of keys: shardproxy_index.projects has the keys of those projects to which rows refer, before feature level 2 on all
 -- shards alike (else see counterparts.sql). "projects/here" has those of them whose project is on this shard. The view "projects/change" is for change_keys.
 
+-- field_sql names a field of a variable. quote_ident would not quote the words that only PL/pgSQL reserves, such as by and loop.
+CREATE OR REPLACE FUNCTION shardproxy_index.field_sql(variable text, field text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN format('%s."%s"', variable, replace(field, '"', '""'));
+END $$;
+
 -- keys_of gives the name of the table of keys for a foreign key, and makes it if there is none. key is the shard key of the parent, owned the condition
 -- that the shard owns its row p, and owned_key the same for a row p that has its shard key in shardproxy_key. With local, a new table of keys has counterparts.
 CREATE OR REPLACE FUNCTION shardproxy_index.keys_of(child regclass, name name, key text, owned text, owned_key text, local boolean) RETURNS text
@@ -79,7 +86,8 @@ DECLARE
 	was text;     -- of OLD
 	now text;     -- of NEW
 BEGIN
-	SELECT string_agg(format('k.%1$I OPERATOR(%2$s.%3$s) p.%1$I', a.attname, o.oprnamespace::regnamespace, o.oprname), ' AND ' ORDER BY a.attnum),
+	SELECT string_agg(format('%s OPERATOR(%s.%s) p.%I', shardproxy_index.field_sql('k', a.attname), o.oprnamespace::regnamespace, o.oprname, a.attname),
+	                  ' AND ' ORDER BY a.attnum),
 	       string_agg(format('%I', a.attname), ', ' ORDER BY a.attnum), string_agg(format('(c.now::%s).%I', name, a.attname), ', ' ORDER BY a.attnum),
 	       string_agg(format('OLD.%I', a.attname), ', ' ORDER BY a.attnum), string_agg(format('NEW.%I', a.attname), ', ' ORDER BY a.attnum)
 	INTO same, columns, renewed, was, now
@@ -109,8 +117,19 @@ END $b$, name, same, columns, renewed));
 
 	-- The same for a proxy with its proof. With $4, keys that are gone are only added again: change_keys then removes them through the view.
 	PERFORM shardproxy_index.define(name || '(text[], text[], bytea, boolean) RETURNS void' || definer, format($b$
+#variable_conflict use_column
+DECLARE
+	shardproxy_done text := shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
+	k %1$s;
 BEGIN
-	PERFORM shardproxy.demand_proof($3, %2$L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));
+	IF $1 = '{}' AND cardinality($2) = 1 THEN -- PostgreSQL plans the statement for a list anew each time
+		k := $2[array_lower($2, 1)]::%1$s;
+		INSERT INTO %1$s SELECT k.* WHERE NOT EXISTS (SELECT FROM %1$s p WHERE %3$s) ON CONFLICT DO NOTHING;
+		RETURN;
+	END IF;
+	IF $1 <> '{}' THEN
+		PERFORM set_config('shardproxy.locked', '', true); -- see note_locked
+	END IF;
 	IF $1 <> '{}' AND $2 <> '{}' THEN
 		PERFORM shardproxy_index.free_keys(%1$L, ARRAY(SELECT unnest($2) EXCEPT SELECT unnest($1)));
 	END IF;
@@ -119,7 +138,7 @@ BEGIN
 	ELSE
 		PERFORM %1$s($1, $2);
 	END IF;
-END $b$, name, 'change ' || keys));
+END $b$, name, 'change ' || keys, same));
 
 	-- The actions of a rule have the rights of its owner, but current_user stays the client.
 	IF to_regclass(change) IS NULL THEN
@@ -263,6 +282,7 @@ DECLARE
 	keys text := left(TG_TABLE_NAME, -5);
 	filled boolean;
 BEGIN
+	PERFORM set_config('shardproxy.locked', '', true); -- see note_locked
 	IF current_setting('shardproxy.move', true) NOT IN ('', 'keys') THEN
 		RETURN NULL;
 	END IF;
@@ -332,31 +352,44 @@ BEGIN
 END $$;
 
 -- postpone_keys has these foreign keys wait until the end of the client's statement. check_keys then has them checked.
-CREATE OR REPLACE FUNCTION shardproxy_index.postpone_keys() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+-- It runs for each write, so it does not call references_of, whose whole rows cost more than all the rest.
+CREATE OR REPLACE FUNCTION shardproxy_index.postpone_keys() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
 DECLARE
-	c pg_constraint;
+	tables oid[] := ARRAY[TG_RELID];
 	name text;
-	waiting text := coalesce(current_setting('shardproxy.waiting', true), '');
+	waiting text := nullif(current_setting('shardproxy.waiting', true), '');
 BEGIN
-	FOR c IN SELECT * FROM shardproxy_index.references_of(TG_RELID) LOOP
-		name := format('%s.%I', c.connamespace::regnamespace, c.conname);
-		IF strpos(concat(', ', waiting, ', '), concat(', ', name, ', ')) = 0 AND NOT shardproxy_index.late(c) THEN
-			EXECUTE format('SET CONSTRAINTS %s DEFERRED', name);
-			waiting := concat_ws(', ', nullif(waiting, ''), name);
-		END IF;
+	IF pg_partition_root(TG_RELID) IS NOT NULL THEN
+		tables := ARRAY(SELECT relid FROM pg_partition_tree(TG_RELID));
+	END IF;
+	FOR name IN SELECT format('%s.%I', c.connamespace::regnamespace, c.conname) FROM pg_constraint c
+		WHERE c.conrelid = ANY (tables) AND c.condeferrable AND (c.conrelid = TG_RELID OR c.conparentid = 0)
+		AND (pg_identify_object_as_address('pg_class'::regclass, nullif(c.confrelid, 0), 0)).object_names[1] = 'shardproxy_index'
+		AND NOT CASE WHEN current_setting('shardproxy.constraints', true) <> '' THEN shardproxy_index.late(c) ELSE c.condeferred END
+	LOOP
+		CONTINUE WHEN strpos(concat(', ', waiting, ', '), concat(', ', name, ', ')) > 0;
+		EXECUTE format('SET CONSTRAINTS %s DEFERRED', name);
+		waiting := set_config('shardproxy.waiting', concat_ws(', ', waiting, name), true);
 	END LOOP;
-	PERFORM set_config('shardproxy.waiting', waiting, true);
 	RETURN NULL;
 END $$;
 
--- tell_wanted_keys tells which keys these foreign keys miss, unless they have the trigger of arm_referrer, whose argument is their table of keys.
+-- has_referrer reports whether a foreign key has the trigger of arm_referrer, whose argument is its table of keys.
+CREATE OR REPLACE FUNCTION shardproxy_index.has_referrer(c pg_constraint) RETURNS boolean LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+	RETURN EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.conrelid AND starts_with(t.tgname, '!shardproxy_refer_')
+		AND t.tgargs = convert_to((SELECT relname FROM pg_class WHERE oid = c.confrelid), getdatabaseencoding()) || decode('00', 'hex'));
+END $$;
+
+-- tell_wanted_keys tells which keys these foreign keys miss, unless they have the trigger of arm_referrer.
 CREATE OR REPLACE FUNCTION shardproxy_index.tell_wanted_keys() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	c pg_constraint;
 	missing text[];
 BEGIN
 	FOR c IN SELECT * FROM shardproxy_index.references_of(TG_RELID) LOOP
-		CONTINUE WHEN EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.conrelid AND starts_with(t.tgname, '!shardproxy_refer_') AND t.tgargs = convert_to((SELECT relname FROM pg_class WHERE oid = c.confrelid), getdatabaseencoding()) || decode('00', 'hex'));
+		CONTINUE WHEN shardproxy_index.has_referrer(c);
 		EXECUTE shardproxy_index.missing_sql(c, c.confrelid::regclass, 'came') INTO missing;
 		IF missing IS NOT NULL THEN
 			PERFORM shardproxy_index.tell(concat('shardproxy:want:', (SELECT relname FROM pg_class WHERE oid = c.confrelid)), false, missing);
@@ -371,14 +404,15 @@ END $$;
 CREATE OR REPLACE FUNCTION shardproxy_index.check_keys(brought boolean) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	waiting text := current_setting('shardproxy.waiting', true);
+	done text; -- an assignment is cheaper than PERFORM
 BEGIN
 	IF brought THEN
-		PERFORM set_config('shardproxy.wanting', '', true);
+		done := set_config('shardproxy.wanting', '', true);
 	ELSIF current_setting('shardproxy.wanting', true) <> '' THEN
 		RETURN;
 	END IF;
 	IF waiting <> '' THEN
-		PERFORM set_config('shardproxy.waiting', '', true);
+		done := set_config('shardproxy.waiting', '', true);
 		EXECUTE format('SET CONSTRAINTS %s IMMEDIATE', waiting);
 	END IF;
 END $$;
@@ -399,18 +433,30 @@ CREATE OR REPLACE FUNCTION shardproxy_index.want_keys(child regclass, name name,
 
 -- arm_keys gives a table the triggers for its foreign keys to tables of keys. If it has partitions or is one, all of the family get them. A partition's copy of a
 -- foreign key also gets the comment that late reads.
+--
+-- tell_wanted_keys is only for tables that may lack the trigger of arm_referrer: their keys have no counterparts yet, or DETACH PARTITION may drop it.
 CREATE OR REPLACE FUNCTION shardproxy_index.arm_keys(child regclass) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
 DECLARE
 	telling text := 'FOR EACH STATEMENT WHEN (pg_catalog.current_setting(''shardproxy.telling'', true) OPERATOR(pg_catalog.<>) '''') EXECUTE FUNCTION shardproxy_index.';
 	t regclass;
 	c pg_constraint;
 	mark text;
+	tells boolean; -- t has the triggers for tell_wanted_keys
 BEGIN
 	FOREACH t IN ARRAY coalesce((SELECT array_agg(relid ORDER BY level) FROM pg_partition_tree(pg_partition_root(child))), ARRAY[child]) LOOP
-		IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t AND tgname = 'shardproxy_refer_insert') THEN
+		IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t AND tgname = 'shardproxy_refer') THEN
 			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer BEFORE INSERT OR UPDATE ON %s %spostpone_keys()', t, telling);
-			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_insert AFTER INSERT ON %s REFERENCING NEW TABLE AS came %stell_wanted_keys()', t, telling);
-			EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_update AFTER UPDATE ON %s REFERENCING NEW TABLE AS came %stell_wanted_keys()', t, telling);
+		END IF;
+		tells := EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t AND tgname = 'shardproxy_refer_insert');
+		IF pg_partition_root(t) <> t OR EXISTS (SELECT FROM shardproxy_index.references_of(t) x JOIN pg_class k ON k.oid = x.confrelid
+			WHERE obj_description(to_regclass(format('shardproxy_index.%I', k.relname || '/here')), 'pg_class') IS DISTINCT FROM 'counterparts') THEN
+			IF NOT tells THEN
+				EXECUTE format('CREATE OR REPLACE TRIGGER shardproxy_refer_insert AFTER INSERT ON %1$s %2$s;
+					CREATE OR REPLACE TRIGGER shardproxy_refer_update AFTER UPDATE ON %1$s %2$s',
+					t, format('REFERENCING NEW TABLE AS came %stell_wanted_keys()', telling));
+			END IF;
+		ELSIF tells AND NOT EXISTS (SELECT FROM shardproxy_index.references_of(t) x WHERE NOT shardproxy_index.has_referrer(x)) THEN
+			EXECUTE format('DROP TRIGGER shardproxy_refer_insert ON %1$s; DROP TRIGGER IF EXISTS shardproxy_refer_update ON %1$s', t);
 		END IF;
 		FOR c IN SELECT x.* FROM pg_constraint x JOIN pg_class k ON k.oid = x.confrelid AND k.relnamespace = 'shardproxy_index'::regnamespace WHERE x.conrelid = t AND x.contype = 'f' LOOP
 			mark := obj_description(c.conparentid, 'pg_constraint');
