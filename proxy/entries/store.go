@@ -24,7 +24,7 @@ type Config struct {
 	Secret   func() fence.Secret
 	Snapshot func() *topology.Snapshot
 	Stamp    func(*topology.Snapshot) topology.Epoch
-	Lease    func(shard string, known bool, query func(sql string) ([][]string, error)) (*backend.Lease, bool, error)
+	Lease    func(shard string, known, outside bool, query func(sql string) ([][]string, error)) (*backend.Lease, bool, error)
 	Log      *slog.Logger
 }
 
@@ -83,7 +83,7 @@ func (s *Store) on(ctx context.Context, shard *backend.Shard, epoch topology.Epo
 	}
 	lease := pool.Lease()
 	if lease == nil || time.Since(lease.At) > topology.LeaseTime {
-		lease, _, err = s.cfg.Lease(shard.Name, lease != nil, func(sql string) ([][]string, error) { return c.Rows(ctx, sql) })
+		lease, _, err = s.cfg.Lease(shard.Name, lease != nil, true, func(sql string) ([][]string, error) { return c.Rows(ctx, sql) })
 		if pool.SetLease(lease); err != nil {
 			return err
 		}
