@@ -32,7 +32,7 @@ type Entries struct {
 	Needed bool                       // without them the statement cannot run: new rows are co-located with those to which they refer
 
 	Arbiters []Finder // the entries of these indexes lead new rows to the rows that they meet
-
+	Exact    bool     // and the statement would not recover from an entry without a row
 	// Met are the places of new rows, by their shard keys, that other rows had taken when the statement ran before: see Effects.Conflicts.
 	Met map[topology.KeyHash][]Entry
 

@@ -183,7 +183,7 @@ func (m *meeting) route(t *Template, snap *topology.Snapshot, a *Args, dst []top
 		return t.routeSet(snap, a, keySet{m.own}, dst, from)
 	}
 	if a.Entries != nil {
-		a.Entries.Arbiters = t.Effects.Conflicts
+		a.Entries.Arbiters, a.Entries.Exact = t.Effects.Conflicts, t.Routing.takesKey || t.Routing.merges
 	}
 	var places []Entry
 	for i := range m.lookups {
@@ -255,10 +255,13 @@ func (m *meeting) shardFor(t *Template, snap *topology.Snapshot, a *Args, met to
 		return met, nil
 	}
 	own, err := t.routeSet(snap, a, keySet{m.own}, nil, 0)
-	if err != nil || len(own) == 0 || own[0] == met {
+	switch {
+	case err != nil || len(own) == 0 || own[0] == met:
 		return met, err
+	case !t.seeks():
+		return met, errMovesMet()
 	}
-	a.Entries.Moves = a.Entries.Moves || t.seeks() // else the entry is taken there, unless it has no row: see Entries.met
+	a.Entries.Moves = true
 	return own[0], nil
 }
 

@@ -111,7 +111,7 @@ func (a *repartitioner) mergeUnique(f *Repartition, s *pg.MergeStmt) *Error {
 	if b.statement(n); b.t.Kind != Insert || !b.t.Routing.Meets() {
 		return refused
 	}
-	b.t.Routing.takesKey = f.row.Template.Routing.takesKey
+	b.t.Routing.takesKey, b.t.Routing.merges = f.row.Template.Routing.takesKey, true
 	f.row = &Planned{Template: b.t, SQL: b.sql, Literals: b.lits}
 	return nil
 }

@@ -97,6 +97,8 @@ type Habits struct {
 	// Identifies says whether it pays to ask for the transaction's id behind this write. It misses if a later report gives the id anyway.
 	Identifies Odds
 
+	// Hints says whether it pays to ask only for the hints of this write. It misses if the shard has more to report.
+	Hints   Odds
 	repeats repeats
 }
 
@@ -158,6 +160,7 @@ type Routing struct {
 	meetings      []meeting // Insert: of each row, if it goes to the shard of the row with which it conflicts
 	inTurn        bool      // Insert: a row may give no row to RETURNING, so the pieces run one after another, in the order of the rows
 	upserts       bool      // Insert: ON CONFLICT DO UPDATE
+	merges        bool      // the Insert only finds the shards for the rows of a MERGE
 	takesKey      bool      // ON CONFLICT DO UPDATE, or MERGE, sets the shard key to that of the new row
 	noRepartition *Error    // INSERT … SELECT … ON CONFLICT: why its rows cannot go to the conflicting rows of other shards
 	nullKey       *Error    // the refusal of a row whose shard key turns out to be NULL, where a shard might store it

@@ -13,20 +13,38 @@ import (
 	"shardproxy/topology"
 )
 
-// Early has the entries of a transaction's rows that are not changed within the transaction. The shards' locks bound their number.
+// Early has the entries of a transaction's rows that are not changed within the transaction.
 type Early struct {
 	Added []entries.Entry // they are committed already
-	Left  []entries.Entry // their rows are gone
+	Left  []Left
 
 	undone bool // a return to a savepoint may have taken rows back
+}
+
+// Left is an entry whose row the transaction has deleted or changed.
+type Left struct {
+	entries.Entry
+	since int // transaction.Block.Sequence at that time
+}
+
+// LeaveEntry leaves an entry to the sweeper.
+func (tx *Transaction) LeaveEntry(e entries.Entry) {
+	tx.Early.Left = append(tx.Early.Left, Left{e, tx.Sequence})
+}
+
+// rollBackTo follows a return to the savepoint with this transaction.Block.Sequence.
+func (e *Early) rollBackTo(savepoint int) {
+	e.Left, e.undone = slices.DeleteFunc(e.Left, func(l Left) bool { return l.since >= savepoint }), true
 }
 
 // endEarly gives the sweeper the entries that may have no row now.
 func (tx *Transaction) endEarly(committed bool) {
 	if !committed || tx.Early.undone {
-		tx.cluster.Entries.Doubt(tx.Early.Added)
+		tx.cluster.Entries.Doubt(tx.Early.Added...)
 	}
-	tx.cluster.Entries.Doubt(tx.Early.Left)
+	for _, left := range tx.Early.Left {
+		tx.cluster.Entries.Doubt(left.Entry)
+	}
 	tx.Early = Early{}
 }
 

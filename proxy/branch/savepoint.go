@@ -87,7 +87,6 @@ func (tx *Transaction) savepoint(ctx context.Context, t *router.Template, sql st
 		tx.Release(t.Utility.Tx.Name)
 		tx.out.Complete("RELEASE")
 	case router.RollbackTo:
-		tx.Early.undone = true
 		local := tx.Local
 		savepoint := tx.RollbackTo(t.Utility.Tx.Name)
 		for name, c := range tx.Cursors {
@@ -95,6 +94,7 @@ func (tx *Transaction) savepoint(ctx context.Context, t *router.Template, sql st
 				tx.ForgetCursor(name)
 			}
 		}
+		tx.Early.rollBackTo(savepoint.Sequence)
 		tx.set.observer.RolledBackTo(savepoint.Sequence)
 		for _, b := range tx.set.All {
 			b.Reports = false

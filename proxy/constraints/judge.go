@@ -3,6 +3,7 @@ package constraints
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -11,7 +12,6 @@ import (
 	"shardproxy/proxy/attempt"
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/branch"
-	"shardproxy/proxy/entries"
 	"shardproxy/proxy/parameters"
 	"shardproxy/router"
 	"shardproxy/shard/globalindex"
@@ -32,7 +32,7 @@ func (s *Settler) sweepOf(ctx context.Context, name string) (*globalindex.Sweep,
 		schema = s.cluster.Snapshot().Schema
 		x = globalindex.ByEntries(schema, name)
 	}
-	if x == nil || !x.IsSwept(schema) {
+	if x == nil || !x.IsSwept(s.cluster.Snapshot().Schema) {
 		return nil, nil
 	}
 	return &globalindex.Sweep{Index: *x, Snap: s.client.Routes.Snap.WithSchema(schema), Secret: s.cluster.Schema.Secret(), Ask: s.askWithin}, nil
@@ -51,6 +51,12 @@ func (s *Settler) judgeRivals(ctx context.Context, sweep globalindex.Sweep, w *e
 	sweep.Await = s.askWithin
 	if err == nil && (current || !s.open.relocated || sweep.Table.Colocation == nil) { // else the committed entries of parents lead to the wrong shard
 		err = sweep.Check(ctx, list)
+	}
+	for _, e := range globalindex.Only(list, globalindex.Stale) {
+		own := func(left branch.Left) bool { return left.Text == e.Entry && left.Table == sweep.Entries() }
+		if !current && !e.SameKey && !slices.ContainsFunc(s.tx.Early.Left, own) { // other values may have the same lock
+			e.State = globalindex.Unknown
+		}
 	}
 	if err == nil && current && globalindex.Any(list, globalindex.Unknown) { // the service user must not judge an entry that it cannot see
 		list, err = s.readRivals(ctx, &outside, w)
@@ -74,7 +80,7 @@ func (s *Settler) ConfirmFound(ctx context.Context, found []router.Entry) error 
 			places[entry.Finder] = append(places[entry.Finder], entry.Place)
 		}
 	}
-	if len(places) == 0 || !s.branches.Schema.Current().Levels.EarlyEntries() {
+	if levels := s.cluster.Snapshot().Schema.Levels; !levels.EarlyEntries() && (!levels.UpgradeBegun() || !s.confirmsAll()) {
 		return nil
 	}
 	for finder, list := range places {
@@ -85,9 +91,10 @@ func (s *Settler) ConfirmFound(ctx context.Context, found []router.Entry) error 
 	return nil
 }
 
-// confirmsAll reports whether an upsert runs again for the rows that it meets.
+// confirmsAll reports whether an upsert runs again for the rows that it meets, or could not do so.
 func (s *Settler) confirmsAll() bool {
-	return s.stmt.Entries.Met != nil || s.stmt.Entries.ByRow || s.stmt.History.Retries.Misled
+	e := &s.stmt.Entries
+	return e.Exact || e.Met != nil || e.ByRow || s.stmt.History.Retries.Misled
 }
 
 // forgetStale is ConfirmFound for one index. The transaction's own snapshot decides: if that lacks the row, the new row meets its entry later.
@@ -140,7 +147,8 @@ func (s *Settler) askOutside(snap *topology.Snapshot) globalindex.Asker {
 		ctx, cancel := context.WithTimeout(ctx, timelimit.Of(copyTime))
 		defer cancel()
 		err = s.cluster.Service.On(ctx, &snap.Shards[shard], func(c *backend.Conn) error {
-			rows, err = c.Rows(ctx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '"+copyLockTime+"'; "+call.Inline())
+			rows, err = c.Rows(ctx, fmt.Sprintf("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '%s'; SET LOCAL shardproxy.epoch = %d; %s",
+				copyLockTime, snap.Stamp(), call.Inline()))
 			return err
 		})
 		switch code := sqlstate.Of(err); {
@@ -155,7 +163,7 @@ func (s *Settler) askOutside(snap *topology.Snapshot) globalindex.Asker {
 
 // hasRow reports whether a committed row has an entry with some place, or may have one.
 func (s *Settler) hasRow(snap *topology.Snapshot, name string, place int64) (bool, error) {
-	if slices.ContainsFunc(s.tx.Early.Left, func(e entries.Entry) bool { return e.Table == name && e.Place == place }) {
+	if slices.ContainsFunc(s.tx.Early.Left, func(e branch.Left) bool { return e.Table == name && e.Place == place }) {
 		return false, nil
 	}
 	ctx, ask, t := context.Background(), s.askOutside(snap), s.sweptTable(name)

@@ -34,7 +34,7 @@ func (s *Settler) takeOver(ctx context.Context, w *entryWrite) error {
 		var rivals []*globalindex.Stored
 		if own != nil {
 			if rivals, err = s.judgeRivals(ctx, *own, w); err == nil {
-				_, err = own.Remove(ctx, rivals)
+				err = s.removeStale(ctx, *own, rivals)
 			}
 		}
 		if fruitless++; !slices.EqualFunc(rivals, last, func(a, b *globalindex.Stored) bool { return *a == *b }) {
@@ -60,6 +60,25 @@ func (s *Settler) takeOver(ctx context.Context, w *entryWrite) error {
 		return router.Held
 	}
 	return cmp.Or(s.stmt.Missed(), error(errRivalsChange))
+}
+
+// removeStale removes the rivals that have no row. If possible, that is committed at once: while the new entry is only prepared,
+// a look-up must find no entry, and so look further. The transaction removes the rest, such as the entries of rows that it has deleted itself.
+func (s *Settler) removeStale(ctx context.Context, sweep globalindex.Sweep, rivals []*globalindex.Stored) error {
+	var others []string
+	for _, e := range globalindex.Only(rivals, globalindex.Stale) {
+		if !e.SameKey {
+			others = append(others, e.Entry)
+		}
+	}
+	if outside := sweep; s.tx.Own == nil && others != nil {
+		outside.Ask = s.askOutside(sweep.Snap)
+		if removed, _, err := outside.Run(ctx, others); err == nil && removed == len(rivals) {
+			return nil
+		}
+	}
+	_, err := sweep.Remove(ctx, rivals)
+	return err
 }
 
 // readRivals reads the rivals of w. One with the shard key of the new row is stale, as the table's own index has accepted that row.

@@ -66,7 +66,7 @@ func (s *Settler) beginEarly(ctx context.Context, changes entryChanges) map[topo
 		writes[shard] = w
 		for _, e := range list {
 			if e.Gone {
-				s.tx.Early.Left = append(s.tx.Early.Left, s.entryOf(&e))
+				s.tx.LeaveEntry(s.entryOf(&e))
 			} else {
 				s.tx.Early.Added = append(s.tx.Early.Added, s.entryOf(&e))
 			}

@@ -47,7 +47,7 @@ func (s *Settler) sortEntries(list []globalindex.EntryChange) entryChanges {
 			s.remember(&e)
 		}
 		if e.Gone && len(s.changes.replaced) > 0 && s.changes.replaced[s.entryOf(&e)] {
-			s.tx.Early.Left = append(s.tx.Early.Left, s.entryOf(&e))
+			s.tx.LeaveEntry(s.entryOf(&e))
 			continue
 		}
 		shard := s.client.Routes.Snap.Owner(e.Hash())

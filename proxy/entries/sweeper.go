@@ -2,6 +2,7 @@ package entries
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -63,7 +64,7 @@ func (d *doubts) take() (tries map[string]map[string]int) {
 }
 
 // Doubt has the sweeper remove those of some entries that have no row.
-func (s *Store) Doubt(list []Entry) {
+func (s *Store) Doubt(list ...Entry) {
 	for _, e := range list {
 		s.doubts.add(e.Table, e.Text, 0)
 	}
@@ -106,7 +107,7 @@ func (s *Store) sweep(ctx context.Context, name string, list []string, silent ma
 	snap, t := s.cfg.Snapshot(), s.Table(name)
 	if t == nil || !t.IsSwept(snap.Schema) {
 		return nil
-	} else if snap.Schema.Tables[t.Table.TableName] != t.Table || snap.Schema.Held != nil { // the rows may be getting another placement
+	} else if snap.Schema.Tables[t.Table.TableName] != t.Table || snap.Schema.Held != nil { // the schema is changing
 		return list
 	}
 	sweep := globalindex.Sweep{Index: t.Index, Snap: snap, Secret: s.cfg.Secret()}
@@ -128,7 +129,9 @@ func (s *Store) sweep(ctx context.Context, name string, list []string, silent ma
 		return rows, nil
 	}
 	_, busy, err := sweep.Run(ctx, list)
-	if err != nil {
+	if errors.Is(err, globalindex.ErrSkipped) {
+		return list
+	} else if err != nil {
 		s.cfg.Log.Warn("entries without rows are left to shardctl unique mend", "entries", name, "error", err)
 	}
 	return busy

@@ -81,7 +81,7 @@ BEGIN
 	           concat(v.expression, b.type, '::' || q.text_type, ' COLLATE ' || nullif(a.attcollation, 0)::regcollation), q.equals, format('(shardproxy_given).%I%s', v.def, coalesce('::' || q.text_type, b.type))), ' AND '),
 	       string_agg(format(CASE WHEN distinct_nulls THEN 'e.%1$I%2$s %3$s (shardproxy_given).%1$I%2$s'
 	           ELSE '(e.%1$I%2$s %3$s (shardproxy_given).%1$I%2$s OR num_nulls(e.%1$I, (shardproxy_given).%1$I) = 2)' END, v.def, coalesce('::' || q.text_type, b.type), q.equals), ' AND '),
-	       max(CASE WHEN y.worded THEN ' SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3' ELSE '' END)
+	       max(CASE WHEN y.worded THEN ' SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET timezone = UTC SET bytea_output = hex' ELSE '' END)
 	INTO columns, called, classed, given, hashed, same, equal, settings
 	FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typlen = -1, -- OFFSET: compute each once
 	     LATERAL (SELECT concat(t.typoutput, ' ', e.typoutput), greatest(t.oid, e.oid) >= 16384 OFFSET 0) AS o(put, own),

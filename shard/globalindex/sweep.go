@@ -69,6 +69,9 @@ func (s *Sweep) Run(ctx context.Context, entries []string) (removed int, busy []
 	if err == nil {
 		err = s.Check(ctx, list)
 	}
+	if err == nil && Any(list, Stale) {
+		err = s.confirmIndex(ctx)
+	}
 	if err == nil {
 		removed, err = s.Remove(ctx, list)
 	}
@@ -78,6 +81,16 @@ func (s *Sweep) Run(ctx context.Context, entries []string) (removed int, busy []
 		}
 	}
 	return removed, busy, err
+}
+
+// confirmIndex returns ErrSkipped if the index has been replaced. Its table may have another placement, so that Check has asked the wrong shards.
+func (s *Sweep) confirmIndex(ctx context.Context) error {
+	sql := fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_index WHERE indexrelid OPERATOR(pg_catalog.=) '%d'", s.Unique.OID)
+	rows, err := s.Ask(ctx, topology.FirstShard, Call{SQL: sql})
+	if err == nil && len(rows) == 0 {
+		return fmt.Errorf("index %s has been replaced: %w", s.Unique.Name, ErrSkipped)
+	}
+	return err
 }
 
 // Read returns the stored entries that have the values of some entries. Above READ COMMITTED, those of Ask's own transaction are Live.
@@ -139,6 +152,16 @@ func (s *Sweep) Check(ctx context.Context, list []*Stored) error {
 // Look is Check by the snapshot of Ask, which waits for the writers. That snapshot may be old, so Remove must not follow.
 func (s *Sweep) Look(ctx context.Context, list []*Stored) error {
 	return s.check(ctx, s.Ask, "look", Only(list, Unknown))
+}
+
+// HaveRows reports for each of some entries whether the transaction of ask sees its row on a shard.
+func HaveRows(ctx context.Context, ask Asker, secret fence.Secret, shard topology.ShardID, name string, entries []string) ([]bool, error) {
+	rows, err := ask(ctx, shard, sweepCall(secret, name, "check", entries, nil))
+	have := make([]bool, len(entries))
+	for _, row := range rows {
+		have[parseCount(row[0])] = row[1] == "row"
+	}
+	return have, err
 }
 
 // checkAsCaller is the action that uses the rights of the service user, who may bypass the row level security that binds the table's owner.
@@ -253,7 +276,11 @@ func (s *Sweep) each(ctx context.Context, ask Asker, entries, action string, ite
 	}
 	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
 		items := byShard[shard]
-		rows, err := ask(ctx, shard, s.call(entries, action, items))
+		texts, hashes := make([]string, len(items)), make([]string, len(items))
+		for i, it := range items {
+			texts[i], hashes[i] = it.text, strconv.FormatInt(it.hash.Signed(), 10)
+		}
+		rows, err := ask(ctx, shard, sweepCall(s.Secret, entries, action, texts, hashes))
 		if errors.Is(err, ErrSkipped) || len(rows) > 0 && rows[len(rows)-1][0] == "" {
 			for _, it := range items {
 				take(it, "busy", "")
@@ -273,16 +300,12 @@ func (s *Sweep) each(ctx context.Context, ask Asker, entries, action string, ite
 	return nil
 }
 
-// call returns the call of an action, which means the same in every client encoding. A last row of NULLs says that the shard does not own all items.
-func (s *Sweep) call(entries, action string, items []item) Call {
-	texts, hashes := make([]string, len(items)), make([]string, len(items))
-	for i, it := range items {
-		texts[i], hashes[i] = it.text, strconv.FormatInt(it.hash.Signed(), 10)
-	}
+// sweepCall returns the call of an action, which means the same in every client encoding. A last row of NULLs says that the shard does not own all hashes.
+func sweepCall(secret fence.Secret, entries, action string, texts, hashes []string) Call {
 	list := []byte(arrayText(texts))
 	params, proof := [][]byte{list}, ""
 	if action != checkAsCaller {
-		params, proof = append(params, s.Secret.Prove("sweep "+entries, []byte(action), list)), ", $2::pg_catalog.bytea"
+		params, proof = append(params, secret.Prove("sweep "+entries, []byte(action), list)), ", $2::pg_catalog.bytea"
 	}
 	return Call{fmt.Sprintf(`SELECT n, answer, pg_catalog.encode(pg_catalog.convert_to(stored, pg_catalog.getdatabaseencoding()), 'hex')
 		FROM %s('%s'::pg_catalog.text, pg_catalog.convert_from($1::pg_catalog.bytea, pg_catalog.getdatabaseencoding()) COLLATE pg_catalog."default"%s)

@@ -123,8 +123,15 @@ BEGIN
 			CONTINUE;
 		END IF;
 		shardproxy_lock := %5$s;
-		shardproxy_free := CASE WHEN CASE WHEN $1 IN ('await', 'look') THEN pg_advisory_lock(shardproxy_lock) IS NOT NULL ELSE pg_try_advisory_lock(shardproxy_lock) END
-			THEN pg_advisory_unlock(shardproxy_lock) END;
+		shardproxy_free := CASE WHEN pg_try_advisory_lock(shardproxy_lock) THEN pg_advisory_unlock(shardproxy_lock) ELSE false END; -- no cancel can come in between
+		IF NOT shardproxy_free AND $1 IN ('await', 'look') THEN
+			BEGIN
+				PERFORM pg_advisory_xact_lock(shardproxy_lock);
+				RAISE SQLSTATE 'SP001'; -- it frees the lock
+			EXCEPTION WHEN SQLSTATE 'SP001' THEN
+				shardproxy_free := true;
+			END;
+		END IF;
 		shardproxy_answer := CASE WHEN row_security_active(%2$L::regclass) THEN 'unknown' END;
 		IF $1 <> 'look' AND current_setting('transaction_isolation') !~ '^read' THEN -- an old snapshot is right only about the rows that the transaction has written
 			IF NOT EXISTS (SELECT FROM pg_locks l WHERE l.locktype = 'advisory' AND l.pid = pg_backend_pid() AND l.classid::bigint << 32 | l.objid::bigint = shardproxy_lock) THEN
