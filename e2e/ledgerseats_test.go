@@ -85,7 +85,7 @@ func (b *book) checkSeats(t *testing.T) {
 	}
 	for seat := range int64(seatsMax + bookWriters*seatsOfEach) {
 		user, there := stored[seat]
-		if entry, entered := entries[seat]; entered != there || entry != user {
+		if entry, entered := entries[seat]; there && (!entered || entry != user) { // an entry may outlast its row
 			t.Errorf("seat %d (there: %v) is user %d's, and its entry (there: %v) says %d", seat, there, user, entered, entry)
 		}
 		for _, w := range b.writers {

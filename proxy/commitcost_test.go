@@ -144,7 +144,7 @@ func TestEntryOutlastsALostConnection(t *testing.T) {
 	for _, step := range []struct {
 		shard int
 		text  string
-	}{{1, "told()"}, {2, "ENTRY"}, {1, "COMMIT"}} {
+	}{{1, "shardproxy_hints"}, {2, "ENTRY"}, {1, "COMMIT"}} {
 		for _, act := range []harm{cutBefore, cutAfter} {
 			r := k.mid[step.shard].on(strings.Replace(step.text, "ENTRY", ","+seats[0]+")", 1), act)
 			got := c.query("INSERT INTO seats VALUES (" + itoa(k.keyOn(1, 0)) + ", " + seats[0] + ")")

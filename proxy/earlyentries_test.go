@@ -36,6 +36,7 @@ var (
 		"INSERT INTO names VALUES (#, @) ON CONFLICT (id) DO UPDATE SET n = names.n + 1 RETURNING user_id, n",
 		"INSERT INTO names VALUES (#, @), (#, @) ON CONFLICT (id) DO NOTHING",
 		"INSERT INTO names VALUES (#, @, 'a#') ON CONFLICT DO NOTHING",
+		"INSERT INTO names SELECT #, user_id FROM people WHERE user_id = @ ON CONFLICT (id) DO NOTHING",
 		"UPDATE names SET name = 'a#' WHERE id = #",
 		"UPDATE names SET user_id = @ WHERE id = #",
 		"DELETE FROM names WHERE id = #",
@@ -258,5 +259,43 @@ func TestEntriesOfHiddenRows(t *testing.T) {
 		"ALTER TABLE secrets ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY", "INSERT INTO secrets VALUES (1, U1)")
 	c.wantDetail(k.users.Replace("INSERT INTO secrets VALUES (3, U1)"), "23505", "")
 	c.want(k.users.Replace("INSERT INTO secrets VALUES (4, U1); INSERT INTO secrets VALUES (4, U2)"), "C:INSERT 0 1 E:23505 Z:I")
+	k.wantEntriesRight()
+}
+
+// TestMergeBehindADelete gives a value to a user of another shard, while the entry of the deleted row is still there.
+func TestMergeBehindADelete(t *testing.T) {
+	k := newNamesKit(t)
+	c := k.connect()
+	writes := []string{"INSERT INTO names VALUES (1, U1) ON CONFLICT (id) DO UPDATE SET user_id = excluded.user_id"}
+	if c.value("SELECT current_setting('server_version_num')::int >= 150000") == "t" {
+		const merge = "MERGE INTO names t USING (VALUES (1, U1)) s(id, user_id) ON t.id = s.id WHEN NOT MATCHED THEN INSERT VALUES (s.id, s.user_id)"
+		writes = append(writes, merge, merge+" WHEN MATCHED THEN UPDATE SET user_id = s.user_id")
+	}
+	k.do(c, "INSERT INTO names VALUES (1, U0)")
+	for _, sql := range writes {
+		k.do(c, "BEGIN", "DELETE FROM names WHERE id = 1", sql)
+		c.want("SELECT user_id FROM names WHERE id = 1", k.users.Replace("T D:U1 C:SELECT 1 Z:T"))
+		c.does("ROLLBACK")
+	}
+	k.wantEntriesRight()
+}
+
+// TestMadeUpHints has a trigger that only the shard knows write the part of the report that has no seals.
+func TestMadeUpHints(t *testing.T) {
+	k := newNamesKit(t)
+	c, id := k.connect(), k.valuesOn(2)[0]
+	k.do(c, "INSERT INTO names VALUES ("+id+", U0)")
+	entry := k.ask(2, "SELECT e::text FROM shardproxy_index.names_pkey e")[0]
+	k.ask(1, `CREATE FUNCTION forge() RETURNS trigger LANGUAGE plpgsql AS
+		$$ BEGIN PERFORM set_config('shardproxy.told_0', NEW.name, true); NEW.name := NULL; RETURN NEW; END $$;
+		CREATE TRIGGER forge BEFORE INSERT ON names FOR EACH ROW EXECUTE FUNCTION forge()`)
+	for i, test := range []struct{ hint, want string }{
+		{`-"names_pkey"` + entry, "C:INSERT 0 1 Z:I"},
+		{`+"names_pkey"` + strings.Replace(entry, k.users.Replace(",U0,"), ",U1,", 1), "C:INSERT 0 1 Z:I"},
+		{`+"albums_pkey"(1,U1,77)`, "C:INSERT 0 1 Z:I"},
+		{`-"shardproxy:gone:songs"(1)`, "E:42501 Z:I"},
+	} {
+		c.want(k.users.Replace(fmt.Sprintf("INSERT INTO names VALUES (%d, U1, '%s')", 1000+i, test.hint)), test.want)
+	}
 	k.wantEntriesRight()
 }

@@ -65,6 +65,9 @@ func TestLookUpAsksOneShard(t *testing.T) {
 	}
 }
 
+// beginWithEntries begins a transaction that writes its entries itself, and so commits in two phases.
+const beginWithEntries = "BEGIN ISOLATION LEVEL SERIALIZABLE; "
+
 // TestLookUpBesideLateCommit commits an entry between the read that misses it and the question for prepared transactions.
 func TestLookUpBesideLateCommit(t *testing.T) {
 	k := newKit(t)
@@ -75,7 +78,7 @@ func TestLookUpBesideLateCommit(t *testing.T) {
 	}
 	writer.does("CREATE TABLE tickets (id bigint PRIMARY KEY, user_id bigint NOT NULL)")
 	reader.does("SELECT id FROM tickets WHERE id = 0")
-	writer.does("BEGIN; INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
+	writer.does(beginWithEntries + "INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
 	finish := k.halfCommitted(writer, 1)
 	question := k.mid[1].on("'100 ms'", holdBack)
 	reader.send(&pgproto3.Query{String: "DELETE FROM tickets WHERE id = " + itoa(id)})
@@ -98,7 +101,7 @@ func TestLookUpOfRowThatWasSeen(t *testing.T) {
 	}
 	writer.does("CREATE TABLE tickets (id bigint PRIMARY KEY, user_id bigint NOT NULL)")
 	reader.does("SELECT id FROM tickets WHERE id = 0")
-	writer.does("BEGIN; INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
+	writer.does(beginWithEntries + "INSERT INTO tickets VALUES (" + itoa(id) + ", " + itoa(k.keyOn(2, 0)) + ")")
 	finish := k.halfCommitted(writer, 1)
 	reader.want("SELECT id FROM tickets WHERE id = "+itoa(id), "T D:"+itoa(id)+" C:SELECT 1 Z:I")
 	finish()

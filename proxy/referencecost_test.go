@@ -24,9 +24,9 @@ func TestRememberedParent(t *testing.T) {
 	asksEntry := func() bool {
 		c.does("BEGIN")
 		defer c.does("ROLLBACK")
+		lookUp := k.mid[2].on(itoa(place), cutBefore)
 		c.does(like)
-		return k.count(2, "SELECT 1 FROM pg_locks WHERE relation = 'shardproxy_index.posts_pkey'::regclass"+
-			" AND pid IN (SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction')") > 0
+		return !k.mid[2].disarm(lookUp)
 	}
 	k.srv.LookUpCache.Forget("posts_pkey", place)
 	if first, second := asksEntry(), asksEntry(); !first || second {

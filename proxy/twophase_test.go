@@ -303,7 +303,7 @@ func TestNotifyInWriteOverShards(t *testing.T) {
 func TestRowsCommitBeforeTheirEntries(t *testing.T) {
 	k := newKit(t)
 	c, other := k.connect(), k.connect()
-	c.want("CREATE TABLE seats (user_id bigint PRIMARY KEY, seat int UNIQUE)", "C:CREATE TABLE Z:I")
+	c.want("CREATE TABLE seats (user_id bigint PRIMARY KEY, seat int UNIQUE DEFERRABLE)", "C:CREATE TABLE Z:I") // its entries are exact
 	a, b := itoa(k.keyOn(1, 0)), itoa(k.keyOn(2, 0))
 	for i := range 20 {
 		c.want(fmt.Sprintf("INSERT INTO seats VALUES (%d, %d)", k.keyOn(1, i), i), "C:INSERT 0 1 Z:I")

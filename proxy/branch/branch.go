@@ -58,6 +58,7 @@ type tenure struct {
 	Unreset bool // the backend may have settings that Conn.Settings lacks: the next session must reset all
 
 	Reports bool     // the backend keeps what the current statement changes in global indexes. Package constraints sets it
+	Hints   bool     // and the next part of that report has no seals: see globalindex.HintsSQL
 	report  []string // see TakeReport
 	late    []string // tables of entries that the transaction has written here, of DEFERRABLE constraints: see checkEntries
 

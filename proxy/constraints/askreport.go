@@ -22,6 +22,10 @@ import (
 // WriteOnOne is Atomically for a statement on one shard. send runs the statement if the question for the report cannot leave with it.
 func (s *Settler) WriteOnOne(ctx context.Context, t *router.Template, p execute.Fragment, send func(*branch.Branch) (string, error)) (string, error) {
 	atOnce := s.reportsAtOnce(t)
+	if atOnce && s.takesHints(t) {
+		s.changes.hints = t
+		defer func() { s.changes.hints = nil }()
+	}
 	if atOnce && s.commitsAtOnce() {
 		s.changes.commitFollows = true
 		defer func() { s.changes.commitFollows = false }()
@@ -69,7 +73,7 @@ func (s *Settler) beginAlone(ctx context.Context, shard topology.ShardID) error 
 	}
 	s.branches.NoteJoined(b)
 	b.Query("BEGIN; "+strings.Join(s.listenSQL(), "; "), lane.QueryBegin)
-	b.Reports = true
+	b.Reports, b.Hints = true, s.changes.hints != nil
 	return nil
 }
 
@@ -89,8 +93,12 @@ func (s *Settler) runAndAskReport(b *branch.Branch, p execute.Fragment) (string,
 	return b.Tag, nil
 }
 
-// queueReport adds the question for the report to a branch's output. The statement has no name: see branch.Branch.Call.
+// queueReport adds the question for the report to a branch's output. That for a sealed part has no name: see branch.Branch.Call.
 func (s *Settler) queueReport(b *branch.Branch) {
+	if b.Hints {
+		b.AskBehind(hintsQuery, lane.BindNothing, lane.ExecuteReport)
+		return
+	}
 	b.AskBehind(&backend.Statement{SQL: s.branches.Caller().Report(s.branches.Schema.Current().HasKeys())}, lane.BindNothing, lane.ExecuteReport)
 }
 
@@ -122,10 +130,14 @@ func (s *Settler) reported(list []globalindex.EntryChange) ([]globalindex.EntryC
 			return nil, s.OwnError(err)
 		}
 		report, err := s.tx.TakeReport(b)
+		if err == nil && b.Hints {
+			b.Hints, err = false, s.takeHints(&report)
+		}
 		if err != nil {
 			return nil, err
 		}
 		list = s.takeDeferred(append(list, report.Changes...), len(list), b)
 	}
+	s.changes.hints = nil // cascades and deferred statements report with seals
 	return list, nil
 }

@@ -24,13 +24,16 @@ func (s *Settler) ListenFor(b *branch.Branch) {
 		for _, sql := range s.listenSQL() {
 			b.Execute(sql)
 		}
-		b.Reports = true
+		b.Reports, b.Hints = true, s.changes.hints != nil
 	}
 }
 
 // listenSQL returns the statements of ListenFor.
 func (s *Settler) listenSQL() []string {
 	list := []string{"SET LOCAL shardproxy.telling = '1'"}
+	if s.changes.hints != nil {
+		list[0] = "SET LOCAL shardproxy.telling = '0'"
+	}
 	if sql := s.triggers.setAwaited("DEFERRED"); sql != "" {
 		list = append(list, sql)
 	}

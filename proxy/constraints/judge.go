@@ -147,7 +147,8 @@ func (s *Settler) askOutside(snap *topology.Snapshot) globalindex.Asker {
 		ctx, cancel := context.WithTimeout(ctx, timelimit.Of(copyTime))
 		defer cancel()
 		err = s.cluster.Service.On(ctx, &snap.Shards[shard], func(c *backend.Conn) error {
-			rows, err = c.Rows(ctx, fmt.Sprintf("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '%s'; SET LOCAL shardproxy.epoch = %d; %s",
+			rows, err = c.Rows(ctx, fmt.Sprintf("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "+
+				"SET LOCAL lock_timeout = '%s'; SET LOCAL shardproxy.epoch = %d; %s",
 				copyLockTime, snap.Stamp(), call.Inline()))
 			return err
 		})

@@ -31,6 +31,7 @@ type changes struct {
 	trusts        bool // it runs on a remembered shard: see Settler.trusting
 	upserts       bool // it is undone if another shard has one of its values: see Settler.TryUpsert
 
+	hints    *router.Template       // the statement, while its shard may report by hints: see Settler.takesHints
 	replaced map[entries.Entry]bool // see Settler.readRivals
 
 	met       rowConflicts // what its new rows have met, while key ranges move

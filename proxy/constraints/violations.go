@@ -34,6 +34,9 @@ func (s *Settler) InspectError(b *branch.Branch, e *wire.Error, ownText bool) er
 		s.round.WantRerun(e.Code)
 	}
 	if s.mayBeMisled(e) {
+		if s.confirmsAll() {
+			s.stmt.CarryEntries(router.Entries{ByRow: true})
+		}
 		s.stmt.History.Retries.Misled = true
 		if again := s.stmt.Missed(); again != nil {
 			return again
@@ -83,10 +86,11 @@ func (s *Settler) InspectError(b *branch.Branch, e *wire.Error, ownText bool) er
 	return nil
 }
 
-// mayBeMisled reports whether an upsert may have failed only because an entry without a row has led it to the wrong shard: see ConfirmFound.
+// mayBeMisled reports whether an upsert may have failed only because a new row went to the shard of a row that it has not met. A foreign key refuses it
+// there before the fence does. The entry may have no row (see ConfirmFound), or another new row with the same shard key may meet that row.
 func (s *Settler) mayBeMisled(e *wire.Error) bool {
 	refused := e.Code == wire.CodeForeignKeyViolation || e.Schema == fence.Schema && e.Constraint == fence.ConstraintOwner
-	if !refused || s.confirmsAll() || s.out.Muted() {
+	if !refused || s.stmt.Entries.ByRow || s.out.Muted() {
 		return false
 	}
 	for entry, keys := range s.stmt.Entries.Known {

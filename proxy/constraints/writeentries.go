@@ -46,7 +46,7 @@ func (s *Settler) sortEntries(list []globalindex.EntryChange) entryChanges {
 		} else if len(list) <= rememberedMax {
 			s.remember(&e)
 		}
-		if e.Gone && len(s.changes.replaced) > 0 && s.changes.replaced[s.entryOf(&e)] {
+		if e.Gone && (e.Hinted || len(s.changes.replaced) > 0 && s.changes.replaced[s.entryOf(&e)]) {
 			s.tx.LeaveEntry(s.entryOf(&e))
 			continue
 		}
@@ -99,11 +99,15 @@ func (s *Settler) writeOnShards(ctx context.Context, changes entryChanges, many 
 	for _, shard := range slices.Sorted(maps.Keys(changes)) {
 		list := changes[shard]
 		if w := early[shard]; w != nil {
-			if list, err = s.finishEarly(ctx, w); err != nil {
-				return err
-			} else if len(list) == 0 {
-				continue
-			}
+			list, err = s.finishEarly(ctx, w)
+		}
+		if err == nil {
+			list, err = s.confirmHints(ctx, list)
+		}
+		if err != nil {
+			return err
+		} else if len(list) == 0 {
+			continue
 		}
 		w := &entryWrite{list: list, others: new(members()).Beside(s.client.ShardName(shard))}
 		if w.on, err = s.branches.Use(ctx, shard); err == nil {

@@ -26,26 +26,36 @@ type Table struct {
 
 // tables are the Tables of one schema. Each is made on first use.
 type tables struct {
-	schema *topology.Schema
-	byName map[string]func() *Table
+	schema  *topology.Schema
+	byName  map[string]func() *Table
+	filling bool
 }
 
 // Table returns the table of entries with a name in the proxy's schema. It is nil if there is none, or if it still lacks entries.
 func (s *Store) Table(name string) *Table {
+	if made := s.current().byName[name]; made != nil {
+		return made()
+	}
+	return nil
+}
+
+// IsFilling reports whether an index still gets its entries. An entry without a row would pass for a duplicate there.
+func (s *Store) IsFilling() bool { return s.current().filling }
+
+func (s *Store) current() *tables {
 	schema, known := s.cfg.Snapshot().Schema, s.tables.Load()
 	if known == nil || known.schema != schema {
-		known = &tables{schema, make(map[string]func() *Table)}
+		known = &tables{schema: schema, byName: make(map[string]func() *Table)}
 		for _, x := range globalindex.All(schema) {
 			if schema.Entries(x.Table, x.Unique) != nil {
 				known.byName[x.Entries()] = sync.OnceValue(func() *Table { return newTable(schema, x) })
+			} else if schema.FillingEntries(x.Table, x.Unique) != nil {
+				known.filling = true
 			}
 		}
 		s.tables.Store(known)
 	}
-	if made := known.byName[name]; made != nil {
-		return made()
-	}
-	return nil
+	return known
 }
 
 func newTable(schema *topology.Schema, x globalindex.Index) *Table {

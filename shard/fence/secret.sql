@@ -18,7 +18,8 @@ DO $$ BEGIN
 END $$;
 GRANT SELECT ON shardproxy.role_key TO PUBLIC;
 
--- demand_proof fails unless a proxy has made proof for this action with these arguments: see Secret.Prove.
+-- demand_proof fails unless a proxy has made proof for this action with these arguments: see Secret.Prove. It also takes a proof that holds in this transaction
+-- only, as the functions for the values of policies make them.
 CREATE OR REPLACE FUNCTION shardproxy.demand_proof(proof bytea, action text, first text, second text) RETURNS void
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -30,7 +31,7 @@ BEGIN
 		RAISE EXCEPTION USING ERRCODE = '40001', MESSAGE = 'the transaction has begun before the shard was upgraded', HINT = 'Run the transaction again.';
 	END IF;
 	-- Hashes are compared, so that the time of the comparison tells nothing.
-	IF (sha256(proof) = sha256(wanted)) IS NOT TRUE THEN
+	IF (sha256(proof) = sha256(wanted) OR sha256(proof) = sha256(sha256(wanted || timestamptz_send(now()) || int4send(pg_backend_pid())))) IS NOT TRUE THEN
 		RAISE EXCEPTION USING ERRCODE = '42501', MESSAGE = 'permission denied: only shardproxy calls this function',
 			HINT = 'If a proxy has called it, the shards have different secrets: run shardctl unique build.';
 	END IF;

@@ -44,7 +44,8 @@ DECLARE
 	given text;   -- their values in a row of the table
 	same text;    -- the condition that a row has the values of an entry: the index finds it
 	equal text;   -- the condition that the entry e has these values
-	heading text := word; -- the name under which triggers report entries
+	teller text := 'tell'; -- the function by which triggers report entries
+	locking text := '';    -- and its further arguments
 	hashed text;  -- those of them that all shards hash alike: enums and some others are numbers of the server's own
 	settings text := '';
 	place text;
@@ -187,11 +188,11 @@ END $b$, name, CASE WHEN late IS NOT NULL THEN entries END));
 	IF late IS NULL THEN
 		PERFORM shardproxy_index.make_sweep(entries, source, format('ONLY %s%s AND %s AND %I IS NOT DISTINCT FROM shardproxy_given.shardproxy_key', source, rest, same, key),
 			equal, ' SET search_path = ' || path || settings);
-		-- An entry without a row would fail a new CHECK of a domain. And the owner could not look for a row that row level security hides.
+		-- An entry without a row would fail a new CHECK of a domain.
 		IF NOT EXISTS (SELECT FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_type e ON e.oid = t.typelem
 			WHERE a.attrelid = name::regclass AND a.attnum > 0 AND t.oid >= 16384 AND (t.typtype NOT IN ('b', 'e') OR e.typtype NOT IN ('b', 'e'))) THEN
-			heading := format('CASE WHEN NOT row_security_active(TG_RELID) AND shardproxy_index.hold(array_agg(%s)) THEN %L ELSE %s END',
-				shardproxy_index.entry_lock(entries, 'shardproxy_entry'), 'shardproxy:held:' || entries, word);
+			teller := 'tell_held';
+			locking := format(', array_agg(%s), TG_RELID', shardproxy_index.entry_lock(entries, 'shardproxy_entry'));
 		END IF;
 	END IF;
 	PERFORM shardproxy_index.define(format('%s(text[], text[], bytea%s) RETURNS text', name, CASE WHEN late IS NULL THEN ', boolean' END) || definer, format($b$
@@ -237,18 +238,18 @@ BEGIN
 		PERFORM %1$s(NULL::text[], NULL::text[]);
 	ELSIF TG_LEVEL = 'ROW' THEN
 		IF TG_OP <> 'INSERT' THEN
-			PERFORM shardproxy_index.tell(%8$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s (SELECT (OLD).*) AS r%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
+			PERFORM shardproxy_index.%8$s(%2$s, true, array_agg(shardproxy_entry::text)%9$s) FROM (%3$s (SELECT (OLD).*) AS r%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 		END IF;
 		IF TG_OP <> 'DELETE' THEN
-			PERFORM shardproxy_index.tell(%8$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s (SELECT (NEW).*) AS r%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
+			PERFORM shardproxy_index.%8$s(%2$s, false, array_agg(shardproxy_entry::text)%9$s) FROM (%3$s (SELECT (NEW).*) AS r%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 		END IF;
 	ELSIF TG_OP = 'INSERT' THEN
-		PERFORM shardproxy_index.tell(%8$s, false, array_agg(shardproxy_entry::text)) FROM (%3$s came%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
+		PERFORM shardproxy_index.%8$s(%2$s, false, array_agg(shardproxy_entry::text)%9$s) FROM (%3$s came%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 	ELSE
-		PERFORM shardproxy_index.tell(%8$s, true, array_agg(shardproxy_entry::text)) FROM (%3$s gone%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
+		PERFORM shardproxy_index.%8$s(%2$s, true, array_agg(shardproxy_entry::text)%9$s) FROM (%3$s gone%4$s) AS shardproxy_entry(shardproxy_place, shardproxy_key);
 	END IF;
 	RETURN NULL;
-END $b$, name, word, row, rest, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned, heading));
+END $b$, name, word, row, rest, new_row, 'ONLY ' || source || rest || ' AND ' || same, owned, teller, locking));
 	-- While key ranges move, ON CONFLICT could take the copy of a row that counts on another shard for a row. This trigger leaves the new row out instead, and tells its
 	-- entry. It also tells those of new rows that meet nothing. It is the last one BEFORE INSERT, as others may change the row. The setting has the indexes in which the
 	-- statement looks for rows.

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"shardproxy/shard/fence"
 	"shardproxy/topology"
 )
 
@@ -24,10 +25,21 @@ func (c Caller) Report(checksKeys bool) string {
 	if checksKeys {
 		check = ", shardproxy_index.check_keys(false)"
 	}
-	const xid = "pg_catalog.pg_current_xact_id_if_assigned()"
-	return "SELECT " + text + ", more, " + xid + ", CASE WHEN " + xid + " IS NOT NULL THEN shardproxy_index.server_history() END" + check +
+	return "SELECT " + text + ", more, " + xidSQL + ", CASE WHEN " + xidSQL + " IS NOT NULL THEN shardproxy_index.server_history() END" + check +
 		" FROM shardproxy_index.told()"
 }
+
+// HintsSQL is Caller.Report for a report that has begun at its part 0. It gives only that part, and runs no PL/pgSQL unless foreign keys wait.
+// The part has no seals, and a client can make it up: see EntryChange.Hinted.
+const HintsSQL = `SELECT pg_catalog.current_setting('shardproxy.told_0', true), ` + beyondHints + `, ` + xidSQL + `,
+	CASE WHEN ` + xidSQL + ` IS NOT NULL THEN ` + fence.HistorySQL + ` END, pg_catalog.set_config('shardproxy.told_0', '', true),
+	CASE WHEN NOT ` + beyondHints + ` THEN pg_catalog.set_config('shardproxy.telling', '', true) END,
+	CASE WHEN pg_catalog.current_setting('shardproxy.waiting', true) OPERATOR(pg_catalog.<>) '' THEN shardproxy_index.check_keys(false) END`
+
+const (
+	beyondHints = "pg_catalog.current_setting('shardproxy.telling') OPERATOR(pg_catalog.<>) '0'"
+	xidSQL      = "pg_catalog.pg_current_xact_id_if_assigned()"
+)
 
 // Report is the answer to Caller.Report.
 type Report struct {
@@ -54,6 +66,7 @@ type EntryChange struct {
 	From    topology.ShardID // the shard that has reported it
 	Entry   []byte           // its text: the place, the shard key of the row, and the values
 	Held    bool             // the transaction holds the entry's lock on the shard From: see Sweep
+	Hinted  bool             // it has no seal. So it may add an entry early, or have one swept, but nothing else
 }
 
 // Hash returns the key hash whose owner stores the entry.
@@ -109,7 +122,10 @@ func ReadReport(list []EntryChange, report []byte, foreign bool) ([]EntryChange,
 			report = report[end:]
 		}
 		end := quotedUntil(report, ')') + 1
-		place, _, ok := bytes.Cut(report[1:max(end, 1)], []byte{','})
+		if end == 0 {
+			return nil, errReport
+		}
+		place, _, ok := bytes.Cut(report[1:end], []byte{','})
 		if placed {
 			var err error
 			if of.Place, err = strconv.ParseInt(string(place), 10, 64); err != nil || !ok {

@@ -23,7 +23,7 @@ BEGIN
 	SELECT k.key || timestamptz_send(now()) || int4send(pg_backend_pid()) INTO key FROM shardproxy.role_key k;
 	FOR n IN 1 .. cardinality(list) BY most LOOP
 		have := current_setting('shardproxy.told_' || part, true);
-		IF octet_length(have) > 4096 + 64 * part::int THEN
+		IF part = '0' OR octet_length(have) > 4096 + 64 * part::int THEN -- part 0 has only hints: see tell_held
 			part := set_config('shardproxy.telling', (part::int + 1)::text, true);
 			have := NULL;
 		END IF;

@@ -5,21 +5,28 @@
 CREATE OR REPLACE FUNCTION shardproxy_index.entry_lock(entries text, entry text) RETURNS text LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 	SELECT format('hashtextextended(concat(%L::text, %s.shardproxy_key) COLLATE "C", %2$s.shardproxy_place)', entries || '/', entry) $$;
 
--- hold takes the locks of entries whose rows the transaction writes. It gives false, and takes none, if they would exceed the transaction's share of the server's locks.
--- Only triggers with a safe search path need its answer, so it sets none.
-CREATE OR REPLACE FUNCTION shardproxy_index.hold(locks bigint[]) RETURNS boolean LANGUAGE plpgsql STRICT AS $$
+-- tell_held is tell for entries whose rows the transaction writes. It takes their locks, unless these would exceed the transaction's share of the server's locks.
+-- While the report is at its part 0, it gives them as hints, without a seal. Its callers have set a safe search path.
+CREATE OR REPLACE FUNCTION shardproxy_index.tell_held(entries text, gone boolean, list text[], locks bigint[], source oid) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
-	held int := concat('0', current_setting('shardproxy.held', true))::int + cardinality(locks);
 	one bigint;
-	ignored text;
+	done text; -- an assignment is cheaper than PERFORM
 BEGIN
-	IF held > current_setting('max_locks_per_transaction')::int THEN
-		RETURN false;
+	-- The owner could not look for a row that row level security hides.
+	IF row_security_active(source) OR set_config('shardproxy.held', (concat('0', current_setting('shardproxy.held', true))::bigint + cardinality(locks))::text, true)::bigint
+		> current_setting('max_locks_per_transaction')::int THEN
+		done := shardproxy_index.tell(entries, gone, list);
+		RETURN;
 	END IF;
 	FOREACH one IN ARRAY locks LOOP
-		ignored := pg_advisory_xact_lock_shared(one);
+		done := pg_advisory_xact_lock_shared(one);
 	END LOOP;
-	RETURN set_config('shardproxy.held', held::text, true) IS NOT NULL;
+	IF current_setting('shardproxy.telling', true) = '0' THEN
+		done := set_config('shardproxy.told_0', concat(current_setting('shardproxy.told_0', true), CASE WHEN gone THEN '-"' ELSE '+"' END,
+			replace(entries, '"', '""'), '"', array_to_string(list, '')), true);
+	ELSE
+		done := shardproxy_index.tell('shardproxy:held:' || entries, gone, list);
+	END IF;
 END $$;
 
 -- await_prepared waits for the transactions that have written a table, and are prepared now. Other shards may show their work already.
