@@ -80,6 +80,9 @@ func (t *Template) Parameterise(schema *topology.Schema, env *Env, sql string, t
 
 // Failed notes that a shard has refused p. The shape must reach the threshold again, so that a statement which always fails is seldom sent twice.
 func (p *Parameterised) Failed() {
+	if p.form == nil { // p is not from Parameterise
+		return
+	}
 	p.form.mu.Lock()
 	defer p.form.mu.Unlock()
 	clear(p.form.variants[:])

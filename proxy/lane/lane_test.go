@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -132,6 +131,31 @@ var receiveCases = []struct {
 		l.Receive()
 		l.QueryPrepared(twoRows, "q", router.Parameterised{SQL: twoRows})
 	}, result{client: "TDDC"}},
+	{"a named question behind both is parsed again", func(l *Lane) {
+		question := &backend.Statement{Name: "behind", SQL: "SELECT 7"}
+		l.SetBlock(true)
+		l.Execute(failing)
+		l.QueryPrepared(twoRows, "q", router.Parameterised{SQL: twoRows})
+		l.Ask(question, BindNothing)
+		l.SetBlock(false)
+		l.Drain()
+		l.Ask(question, BindNothing)
+	}, result{rows: "7", tag: "SELECT 1"}},
+	{"a named question is sent again with the text", func(l *Lane) {
+		question := &backend.Statement{Name: "replayed", SQL: "SELECT 7"}
+		l.Query("BEGIN", QueryHidden)
+		l.SetBlock(true)
+		for i := range 3 { // the backend lacks the question, has it, and must replace it
+			if i == 2 {
+				l.Conn.Spoil(question)
+			}
+			l.QueryPrepared(twoRows, "outdated", router.Parameterised{SQL: failing})
+			l.AskBehind(question, BindNothing, ExecuteHidden)
+			l.Receive()
+		}
+		l.Query("COMMIT", QueryHidden)
+		l.SetBlock(false)
+	}, result{client: "TDDCTDDCTDDC", rows: "777", tag: "COMMIT"}},
 	{"a statement is parsed once", func(l *Lane) { forClient(l, "a", twoRows); forClient(l, "a", twoRows) }, result{client: "12DDC12DDC"}},
 	{"an ignored Parse is sent again", func(l *Lane) {
 		l.Execute(failing)
@@ -211,7 +235,7 @@ func TestRestorePosition(t *testing.T) {
 }
 
 func TestPreparedQueryCountsAsOneStatement(t *testing.T) {
-	var completed atomic.Int64
+	var completed wire.Tally
 	types := withLane(t, newShard(t), func(l *Lane) {
 		l.Conn.Completed = &completed
 		l.Query("BEGIN", QueryHidden)
@@ -220,7 +244,7 @@ func TestPreparedQueryCountsAsOneStatement(t *testing.T) {
 		l.Receive()
 		l.QueryNow("COMMIT")
 	})
-	if types != "TDDC" || completed.Load() != 1 {
-		t.Errorf("the client got %q of %d statements, want TDDC of one", types, completed.Load())
+	if types != "TDDC" || completed.Statements.Load() != 1 {
+		t.Errorf("the client got %q of %d statements, want TDDC of one", types, completed.Statements.Load())
 	}
 }

@@ -105,9 +105,15 @@ func (l *Lane) parse(st *backend.Statement, types []byte, r Reply) {
 	l.parsing = append(l.parsing, st)
 }
 
+// forgetParsing follows an error, after the answers up to the next Sync were dropped. A Parse behind that Sync may still succeed.
 func (l *Lane) forgetParsing() {
+	maySucceed := l.Owes(ParseHidden) || l.Owes(ParseReply) || l.Owes(ParseProbe)
 	for _, st := range l.parsing {
-		l.Conn.Forget(st)
+		if maySucceed {
+			l.Conn.Spoil(st)
+		} else {
+			l.Conn.Forget(st)
+		}
 	}
 	l.asked = l.asked[:0]
 	for _, name := range l.closing { // its Close was ignored: the backend still has the statement
