@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"shardproxy/internal/weight"
+	"shardproxy/proxy/backend"
 )
 
 func TestWorkIsWeighted(t *testing.T) {
@@ -25,5 +26,24 @@ func TestWorkIsWeighted(t *testing.T) {
 		if got := after.Cost - before.Cost; got != want || onShards < want {
 			t.Errorf("%s costs %d, and %d on the shards; want %d, and no less there", sql, got, onShards, want)
 		}
+	}
+}
+
+func TestSharedWorkWeighsAsService(t *testing.T) {
+	k := newKit(t)
+	node := k.srv.Snapshot().Shards[0].Nodes[0]
+	pool := k.srv.Pools.Get(backend.Key{Address: node.Address(), Database: "postgres", User: k.super, Shared: true}, "apart")
+	conn, err := pool.Acquire(t.Context(), new(backend.Waiter))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer pool.Release(conn)
+	if _, err := conn.Rows(t.Context(), "SELECT"); err != nil {
+		t.Fatal(err)
+	}
+	counted := map[string][2]int64{}
+	k.srv.Pools.EachCompleted(func(shard string, statements, cost int64) { counted[shard] = [2]int64{statements, cost} })
+	if got, want := counted["apart"], [2]int64{1, weight.Service}; got != want {
+		t.Errorf("statements and cost = %v, want %v", got, want)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"shardproxy/internal/weight"
 	"shardproxy/wire"
 )
 
@@ -37,6 +38,7 @@ type gate struct {
 	closed atomic.Bool // the gate is not open, or the primary is away; lets readers avoid the lock
 
 	completed wire.Tally // statements completed on connections that were acquired through this gate: see wire.Stream.Completed
+	shared    wire.Tally // takes the place of completed for pools with Key.Shared
 
 	mu      sync.Mutex // guards the fields below
 	states  [2]gateState
@@ -175,7 +177,8 @@ func (s *Pools) EachCompleted(f func(shard string, statements, cost int64)) {
 	s.gates.mu.Lock()
 	defer s.gates.mu.Unlock()
 	for shard, g := range s.gates.byShard {
-		f(shard, g.completed.Statements.Load(), g.completed.Cost.Load())
+		shared := g.shared.Statements.Load()
+		f(shard, g.completed.Statements.Load()+shared, g.completed.Cost.Load()+shared*weight.Service)
 	}
 }
 

@@ -151,7 +151,9 @@ func (p *Pool) Acquire(ctx context.Context, w *Waiter) (*Conn, error) {
 		}
 		c, err := p.acquire(ctx, w)
 		if err == nil {
-			c.gate, c.Completed = g, &g.completed
+			if c.gate, c.Completed = g, &g.completed; p.key.Shared {
+				c.Completed = &g.shared
+			}
 			c.SetBorrowed(w.Borrows)
 			c.Lend(w.Task)
 			return c, nil
