@@ -15,6 +15,8 @@ import (
 const repeatedTables = `CREATE TABLE notes (id serial PRIMARY KEY, user_id int NOT NULL, n smallint, v varchar(3), price numeric(3, 1), at timestamp,
 		days interval day, slot int, UNIQUE (user_id, slot) DEFERRABLE INITIALLY DEFERRED);
 	CREATE TABLE parted (user_id int) PARTITION BY RANGE (user_id);
+	CREATE TABLE guarded (user_id int);
+	ALTER TABLE guarded ENABLE ROW LEVEL SECURITY;
 	CREATE TABLE audited (user_id int, query text);
 	CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.query = current_query(); RETURN NEW; END';
 	CREATE TRIGGER audit BEFORE INSERT ON audited FOR EACH ROW EXECUTE FUNCTION audit()`
@@ -57,6 +59,9 @@ func TestRepeatedQueryIsPrepared(t *testing.T) {
 		{"UPDATE notes SET n = n + @, at = '2020-01-0@'::timestamp WHERE id = @ AND v = 'a''@'", "UPDATE%n + $1, at = $2::timestamp%id = $3 AND v = $4%"},
 		{"SELECT v FROM notes x WHERE x.user_id = '#' AND id IN (@, 9)", "%user_id = $1 AND id IN ($2, $3)"},
 		{"SELECT id FROM notes WHERE user_id = # AND at > 'today'", ""},
+		{"SELECT id FROM notes WHERE user_id = # AND at >= 'tomorrow allballs'", ""},
+		{"SELECT id FROM notes WHERE user_id = # AND v = current_setting('role')", ""},
+		{"SELECT * FROM guarded WHERE user_id = #", ""},
 		{"SELECT current_query() FROM notes WHERE user_id = #", ""},
 		{"SELECT n AS " + strings.Repeat("n", 64) + " FROM notes WHERE user_id = # ORDER BY 1", ""},
 		{"SELECT * FROM parted WHERE user_id = #", ""},
@@ -76,6 +81,44 @@ func TestRepeatedQueryIsPrepared(t *testing.T) {
 			t.Errorf("%s ran %d times as %s, want 6", one.sql, got, one.prepared)
 		}
 	}
+}
+
+func TestRepeatedQueryWithLocalSettings(t *testing.T) {
+	_, c, compare := repeatedKit(t, 1, 100)
+	const sql = "SELECT count(*) FROM notes WHERE user_id = # AND n = NULL"
+	compare("INSERT INTO notes (user_id) VALUES (#)", sql)
+	for set, want := range map[string]int{
+		"SET LOCAL transform_null_equals = on": 0, "SET LOCAL enable_seqscan = off": 0, "SELECT set_config('IntervalStyle', 'sql_standard', true)": 0,
+		"SET LOCAL app.tenant = 'a'": 1, "SET LOCAL lock_timeout = '1min'": 1,
+	} {
+		before := preparedRuns(c, "%")
+		compare("BEGIN", set, sql, "COMMIT")
+		if got := preparedRuns(c, "%") - before; got != want {
+			t.Errorf("after %s, the query ran %d times as a prepared statement, want %d", set, got, want)
+		}
+	}
+}
+
+// TestRepeatedQueryAfterLostMembership takes USAGE on a schema away, which PostgreSQL checks only while it parses.
+func TestRepeatedQueryAfterLostMembership(t *testing.T) {
+	k, c, _ := repeatedKit(t, 1, 100)
+	owner := k.connect()
+	owner.does("CREATE ROLE insiders")
+	owner.does("CREATE ROLE leaver IN ROLE insiders")
+	owner.does("CREATE SCHEMA inside; CREATE TABLE inside.t (user_id int); GRANT SELECT ON inside.t TO PUBLIC; GRANT USAGE ON SCHEMA inside TO insiders")
+	sql := "SELECT * FROM inside.t WHERE user_id = " + itoa(k.keyOn(0, 0))
+	c.does("SET ROLE leaver")
+	c.does(sql)
+	if got := preparedRuns(c, "%inside.t%"); got != 1 {
+		t.Errorf("the query ran %d times as a prepared statement, want once", got)
+	}
+	owner.does("REVOKE insiders FROM leaver")
+	if got, want := c.query(sql), "E:42501 Z:I"; got != want {
+		t.Errorf("after REVOKE, the query got %s, want %s", got, want)
+	}
+	c.does("RESET ROLE")
+	owner.does("DROP SCHEMA inside CASCADE")
+	owner.does("DROP ROLE leaver, insiders")
 }
 
 // TestRepeatedQueryWithOddValues gives each statement its generic plan first. One statement for each backend also has the proxy evict all the time.

@@ -57,8 +57,9 @@ func hasLongName(sql string) bool {
 }
 
 // keepsPlans reports whether a generic plan suits a table. Such a plan locks all partitions, and keeps the result of a function that claims to be immutable.
+// It also keeps the policies that have applied to a role before the role was changed.
 func keepsPlans(t *topology.Table) bool {
-	return t != nil && t.Kind != topology.Other && t.Definition == "" && !t.Partitioned && len(t.Parts)+len(t.Filters) == 0
+	return t != nil && t.Kind != topology.Other && t.Definition == "" && !t.Partitioned && !t.Policies && len(t.Parts) == 0
 }
 
 // read notes the parameters of one node. It returns false if the node keeps the statement from being prepared.
@@ -72,6 +73,9 @@ func (a *formReader) read(n *pg.Node) bool {
 	case *pg.Node_FuncCall:
 		parts := sqltree.Names(v.FuncCall.Funcname)
 		name := sqltree.Last(parts)
+		if name == "current_setting" { // for a missing or malformed value the planner fails, but a kept plan fails only if it finds a row
+			return false
+		}
 		fn := a.schema.Functions[name]
 		return parts[0] == topology.IndexSchema || fn.Builtin && len(fn.Routines) == 0 && (fn.Volatility != topology.Volatile || name == "gen_random_uuid")
 	case *pg.Node_AExpr:

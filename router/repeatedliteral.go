@@ -47,7 +47,7 @@ func (u literalUse) mayStay(sql string, l Literal) bool {
 		return l.Kind == sqltext.Integer || l.Kind == sqltext.Decimal
 	}
 	text := sql[l.Start+1 : l.End-1]
-	return u.interval || !strings.ContainsAny(text, "0123456789\n\r") && !sqltext.MovingTime(text)
+	return u.interval || !strings.ContainsAny(text, "0123456789\n\r") && !sqltext.MentionsMovingTime(text)
 }
 
 // parameterType is a built-in type that reads a parameter as it reads a literal. interval is none: the modifier of its column changes what '1' means.

@@ -85,9 +85,9 @@ func (s *Set) EndRound(ctx context.Context) {
 	s.quota.EndScatter()
 	if !s.tx.Open {
 		s.cluster.Stats.Transactions.Add(1)
-		if s.tx.SchemaChanged {
+		if s.tx.SchemaChanged || s.tx.RolesChanged {
 			own, changes := s.tx.Own, s.tx.Changes
-			s.tx.SchemaChanged, s.tx.Own, s.tx.Changes = false, nil, nil
+			s.tx.SchemaChanged, s.tx.RolesChanged, s.tx.Own, s.tx.Changes = false, false, nil, nil
 			if err := s.cluster.Schema.Follow(ctx, own, changes); err != nil {
 				s.client.Logger().Warn("the schema could not be read after a change", "error", err)
 			}

@@ -40,6 +40,7 @@ type Transaction struct {
 	Own           *topology.Snapshot // the map with the schema as this transaction has changed it, or nil
 	Changes       *inspect.Changes   // the changes that Own was made with
 	SchemaChanged bool               // the schema was changed, by the open transaction or by the statement that has just run
+	RolesChanged  bool               // likewise for roles. That takes a new version of the schema, as prepared statements do not check USAGE on schemas again
 }
 
 // begin opens the transaction. sql is its BEGIN, as it is sent to the backends that join.

@@ -46,7 +46,7 @@ type Values struct {
 	Foreign  bool              // client_encoding is not the server's encoding: the proxy cannot hash text keys beyond ASCII
 
 	OwnSnapshots bool // SnapshotSetting lets each shard take its snapshot by itself
-	SteersPlans  bool // the session has a setting such as enable_seqscan, which a kept plan would ignore
+	steersPlans  bool // the session has a setting such as enable_seqscan, which a kept plan would ignore
 
 	Accepted []string // custom settings to which a shard has given a local value for this session
 
@@ -91,13 +91,27 @@ func (s *Parameters) Apply(settings *backend.Settings) {
 	s.Foreign = client != server && client != "SQL_ASCII" && server != "SQL_ASCII"
 	s.client.MinMessages = strings.ToLower(s.valueIn(seen, "client_min_messages"))
 	s.OwnSnapshots = s.valueIn(seen, SnapshotSetting) == "shard"
-	s.SteersPlans = slices.ContainsFunc(seen.All(), func(e backend.Setting) bool {
-		return strings.HasPrefix(e.Name, "enable_") || strings.HasSuffix(e.Name, "_cost") || e.Name == "plan_cache_mode"
-	})
+	s.steersPlans = slices.ContainsFunc(seen.All(), func(e backend.Setting) bool { return steersPlans(e.Name) })
 	s.Env = s.cluster.Envs.Of(s.Defaults, seen, s.client.User.Name, s.Bound != topology.NoShard)
 	if s.Temporaries != nil {
 		s.Env = s.cluster.Envs.Holding(s.Env, s.Temporaries)
 	}
+}
+
+// SharesPlans reports whether the session may use a plan of another session with the same Reading. Reading has only the local values that are Watched.
+func (s *Parameters) SharesPlans() bool {
+	return !s.steersPlans && !s.block.Has(func(e transaction.Logged) bool {
+		name := strings.ToLower(e.Sets.Name)
+		return steersPlans(name) || slices.Contains(reading, name) && !slices.Contains(Watched, name)
+	})
+}
+
+func steersPlans(name string) bool {
+	switch name {
+	case "plan_cache_mode", "jit", "work_mem", "max_parallel_workers_per_gather", "join_collapse_limit", "from_collapse_limit":
+		return true
+	}
+	return strings.HasPrefix(name, "enable_") || strings.HasSuffix(name, "_cost")
 }
 
 // Restore is Apply for a change that no shard has reported.

@@ -54,6 +54,7 @@ func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topolo
 	}
 	read, err := s.sessions.Define(ctx, d, t, slices.Clone(shards), strings.Clone(sql))
 	s.schemaRead = read && err == nil
+	s.tx.RolesChanged = s.tx.RolesChanged || t.DDL.Roles && err == nil
 	return err
 }
 

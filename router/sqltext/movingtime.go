@@ -14,6 +14,9 @@ func MovingTime(s string) bool {
 	return namesTime(s)
 }
 
+// MentionsMovingTime reports whether any word of a text is such a name, as in 'today UTC'. Unlike MovingTime, it is also true for prose.
+func MentionsMovingTime(s string) bool { return slices.ContainsFunc(lowerWords(s), isMovingWord) }
+
 // IsNow reports whether a literal, with its quotes, is a name of the transaction's time.
 func IsNow(literal string) bool {
 	if literal != "" && Lower(literal[0]) == 'e' {
@@ -42,8 +45,14 @@ func namesTime(s string) bool {
 	if len(s) > 64 { // with a date, a time and a time zone
 		return false
 	}
-	words := strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return r < 'a' || r > 'z' }) // PostgreSQL reads 'now()', too
-	return (len(words) == 1 || len(words) <= 4 && strings.ContainsAny(s, "0123456789")) && slices.ContainsFunc(words, func(w string) bool {
-		return w == "now" || w == "today" || w == "tomorrow" || w == "yesterday"
-	})
+	words := lowerWords(s)
+	return (len(words) == 1 || len(words) <= 4 && strings.ContainsAny(s, "0123456789")) && slices.ContainsFunc(words, isMovingWord)
+}
+
+func lowerWords(s string) []string {
+	return strings.FieldsFunc(strings.ToLower(s), func(r rune) bool { return r < 'a' || r > 'z' }) // PostgreSQL reads 'now()', too
+}
+
+func isMovingWord(w string) bool {
+	return w == "now" || w == "today" || w == "tomorrow" || w == "yesterday"
 }
