@@ -79,6 +79,8 @@ func (u *onlineUpgrade) underLoad(older *harness.Proxy) {
 	u.want(first, 0, "feature level 6 upgrade available", "status")
 	u.want(first, 0, "an upgrade is available", "doctor")
 	u.want(first, 1, "older proxies still run", "upgrade")
+	undo := []string{"adopt", u.pg.DSNAs("app", "app", u.name+"_1"), "--catalog", u.pg.DSNAs("app", "app", u.name), "--dsn", first.DSN, "--undo"}
+	u.want(first, 1, "run shardctl upgrade first", undo...)
 	u.want(first, 0, "", "unique", "build")
 	u.want(first, 0, "", u.addShard(3)...)
 	u.want(first, 0, "", "split", "s1", "--to", "s3", "--wait")
@@ -244,7 +246,7 @@ func (u *onlineUpgrade) wantExact(p *harness.Proxy) {
 func (u *onlineUpgrade) ownObjects(n int) [][]string {
 	u.t.Helper()
 	return u.rows(u.pg.DSN(fmt.Sprint(u.name, "_", n)), `SELECT regexp_replace(d, '!shardproxy_refer_\w+|\d+', '#', 'g') FROM (
-		SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'shardproxy_index'::regnamespace
+		SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'shardproxy_index'::regnamespace OR proname IN ('demand_proof', 'decide_ahead')
 		UNION ALL SELECT concat(tgenabled, pg_get_triggerdef(oid)) FROM pg_trigger WHERE NOT tgisinternal
 		UNION ALL SELECT indexdef FROM pg_indexes WHERE schemaname = 'shardproxy_index') o(d) ORDER BY 1`)
 }

@@ -29,7 +29,7 @@ func (a *Adoption) Undo(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	rows, err := a.query(ctx, "SELECT to_regnamespace('shardproxy') IS NOT NULL")
+	rows, err := a.query(ctx, "SELECT to_regnamespace('shardproxy') IS NOT NULL, "+topology.LevelsSQL)
 	switch {
 	case err != nil:
 		return err
@@ -38,6 +38,10 @@ func (a *Adoption) Undo(ctx context.Context) error {
 	case snap == nil:
 		a.say("Nothing of shardproxy is in %v", a.first())
 		return nil
+	}
+	// strip installs the functions of this program, which do not suit the proxies of a lower level.
+	if levels := topology.ParseLevels(rows[0][1]); levels.UpgradeAvailable() && !levels.UpgradeDue() && !levels.Adopting {
+		return fmt.Errorf("the cluster has feature level %d: run shardctl upgrade first, then repeat the command", levels.Installed)
 	}
 	if err := a.gather(ctx, snap); err != nil {
 		return err

@@ -89,10 +89,24 @@ func CopySecret(ctx context.Context, from, to inspect.Query) error {
 	if _, err := to(ctx, FunctionsSQL()); err != nil {
 		return err
 	}
+	if err := copyLevelSix(ctx, from, to); err != nil {
+		return err
+	}
 	if err := secret.Store(ctx, to); err != nil || !required {
 		return err
 	}
 	_, err = to(ctx, RequireSecret)
+	return err
+}
+
+// copyLevelSix copies the functions in which a shard of feature level 6 differs from FunctionsSQL. Proxies of that level need them until the upgrade.
+func copyLevelSix(ctx context.Context, from, to inspect.Query) error {
+	rows, err := from(ctx, `SELECT pg_catalog.pg_get_functiondef(f), pg_catalog.pg_get_functiondef('shardproxy.demand_proof'::pg_catalog.regproc)
+		FROM pg_catalog.to_regproc('shardproxy.decide_ahead') f WHERE f IS NOT NULL`)
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	_, err = to(ctx, strings.Join(rows[0], ";")+"; GRANT EXECUTE ON FUNCTION shardproxy.decide_ahead TO PUBLIC")
 	return err
 }
 
