@@ -26,7 +26,7 @@ func TestRememberedParent(t *testing.T) {
 		defer c.does("ROLLBACK")
 		lookUp := k.mid[2].on(itoa(place), cutBefore)
 		c.does(like)
-		return !k.mid[2].disarm(lookUp)
+		return k.mid[2].disarm(lookUp)
 	}
 	k.srv.LookUpCache.Forget("posts_pkey", place)
 	if first, second := asksEntry(), asksEntry(); !first || second {

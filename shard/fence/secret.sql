@@ -19,7 +19,7 @@ END $$;
 GRANT SELECT ON shardproxy.role_key TO PUBLIC;
 
 -- demand_proof fails unless a proxy has made proof for this action with these arguments: see Secret.Prove. It also takes a proof that holds in this transaction
--- only, as the functions for the values of policies make them.
+-- only, as the values of policies have one.
 CREATE OR REPLACE FUNCTION shardproxy.demand_proof(proof bytea, action text, first text, second text) RETURNS void
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
