@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
@@ -14,6 +17,9 @@ import (
 
 // warmUpsPerShard is enough for one client to use the new connection of nearly each shard, in each role.
 const warmUpsPerShard = 4
+
+// sweepTime is how long a round that deletes rows goes on, so that the sweep of their entries counts.
+const sweepTime = 2500 * time.Millisecond
 
 // side is one PostgreSQL or a cluster, with its clients and its figures.
 type side struct {
@@ -105,7 +111,11 @@ func (s *side) work(ctx context.Context, o options, t transaction) error {
 	for i, c := range s.clients {
 		group.Go(func() error { return c.run(ctx, t, (o.count+i)/len(s.clients)) })
 	}
-	return group.Wait()
+	if err := group.Wait(); err != nil || !slices.ContainsFunc(t.statements, func(sql string) bool { return strings.HasPrefix(sql, "DELETE") }) {
+		return err
+	}
+	time.Sleep(sweepTime)
+	return nil
 }
 
 func (s *side) addRound(ctx context.Context, o options, t transaction, costs map[string]cost) error {
