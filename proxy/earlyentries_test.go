@@ -76,7 +76,9 @@ func TestEntriesWithoutRowsChangeNothing(t *testing.T) {
 	var history []string
 	lasting := false
 	// A row may violate two constraints, and the shards check foreign keys first.
-	alike := strings.NewReplacer("23503", "23505", "T E", "E", "2 E", "E", "2 n E", "E", "2 T E", "E")
+	alike := func(answer string) string {
+		return strings.Replace(answer[max(0, strings.Index(answer, "E:")):], "23503", "23505", 1)
+	}
 	same := func(forms ...string) (failed bool) {
 		sql, asking := k.anyOf(random, forms...), askings[random.IntN(2)]
 		history = append(history, sql)
@@ -85,7 +87,7 @@ func TestEntriesWithoutRowsChangeNothing(t *testing.T) {
 			got = strings.Replace(got, "E:40001", "E:23503", 1)
 		}
 		lasting = strings.Contains(sql, "ISOLATION") || lasting && !strings.HasSuffix(want, "Z:I")
-		if alike.Replace(got) != alike.Replace(want) {
+		if alike(got) != alike(want) {
 			t.Fatalf("%s\n%s = %s (%s), want %s", strings.Join(history[max(0, len(history)-40):], ";\n"), asking.name, got, c.detail, want)
 		}
 		return strings.Contains(want, "E:")

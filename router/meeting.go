@@ -1,6 +1,7 @@
 package router
 
 import (
+	"maps"
 	"slices"
 
 	pg "github.com/pganalyze/pg_query_go/v6"
@@ -15,6 +16,17 @@ import (
 // Again gives what is left of e for the next attempt of a statement whose new rows have these places.
 func (e *Entries) Again(met map[topology.KeyHash][]Entry) Entries {
 	return Entries{Met: met, ByRow: e.ByRow}
+}
+
+// meetBy notes the arbiters of an Insert. With Exact, it forgets their entries that were read for another purpose, and so were not confirmed.
+func (e *Entries) meetBy(t *Template) {
+	e.Exact = e.Exact || t.Routing.takesKey || t.Routing.merges
+	for _, f := range t.Effects.Conflicts {
+		if !slices.Contains(e.Arbiters, f) {
+			e.Arbiters = append(e.Arbiters, f)
+			maps.DeleteFunc(e.Known, func(entry Entry, keys []topology.KeyHash) bool { return e.Exact && entry.Finder == f && len(keys) > 0 })
+		}
+	}
 }
 
 // placesByRow reports whether the rows of an Insert have to find their shards one by one: see Entries.ByRow.
@@ -183,7 +195,7 @@ func (m *meeting) route(t *Template, snap *topology.Snapshot, a *Args, dst []top
 		return t.routeSet(snap, a, keySet{m.own}, dst, from)
 	}
 	if a.Entries != nil {
-		a.Entries.Arbiters, a.Entries.Exact = t.Effects.Conflicts, t.Routing.takesKey || t.Routing.merges
+		a.Entries.meetBy(t)
 	}
 	var places []Entry
 	for i := range m.lookups {
@@ -225,11 +237,12 @@ func (m *meeting) route(t *Template, snap *topology.Snapshot, a *Args, dst []top
 // other row.
 func (e *Entries) met(t *Template, snap *topology.Snapshot, a *Args, key topology.KeyHash, own topology.ShardID) (topology.ShardID, *Error) {
 	var missing *Error
+	e.meetBy(t)
 	for _, entry := range e.Met[key] {
 		keys, known := e.Known[entry]
 		switch {
 		case !known:
-			e.Wanted, e.Arbiters, missing = append(e.Wanted, entry), t.Effects.Conflicts, LookUp
+			e.Wanted, missing = append(e.Wanted, entry), LookUp
 		case len(keys) == 0: // it is gone, or is another new row of the statement: the first one decides
 			if shard, ok := e.new[entry]; ok {
 				return shard, missing
