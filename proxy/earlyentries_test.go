@@ -83,7 +83,8 @@ func TestEntriesWithoutRowsChangeNothing(t *testing.T) {
 		sql, asking := k.anyOf(random, forms...), askings[random.IntN(2)]
 		history = append(history, sql)
 		got, want := c.roundTrip(asking.messages(sql)...), plain.roundTrip(asking.messages(sql)...)
-		if strings.Contains(want, "E:23503") && lasting { // an old snapshot cannot tell that a parent has no entry
+		if strings.Contains(want, "E:2350") && lasting && !strings.Contains(sql, "names") && !strings.Contains(sql, "ranks") {
+			// An old snapshot cannot tell that a parent has no entry.
 			got = strings.Replace(got, "E:40001", "E:23503", 1)
 		}
 		lasting = strings.Contains(sql, "ISOLATION") || lasting && !strings.HasSuffix(want, "Z:I")
