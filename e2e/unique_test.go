@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -117,8 +118,19 @@ func codesOnly(tr *transcript) []string {
 	return tr.lines
 }
 
-// sameEntries compares the rows on all shards with the entries of a global index.
+// sameEntries compares the rows on all shards with the entries of a global index, once the sweeper has run.
 func sameEntries(t *testing.T, columns, where, entryColumns, index string) {
+	t.Helper()
+	diff := entriesDiffer(t, columns, where, entryColumns, index)
+	for end := time.Now().Add(time.Minute); diff != "" && time.Now().Before(end); diff = entriesDiffer(t, columns, where, entryColumns, index) {
+		time.Sleep(100 * time.Millisecond)
+	}
+	if diff != "" {
+		t.Errorf("entries of %s differ (-rows +entries)\n%s", index, diff)
+	}
+}
+
+func entriesDiffer(t *testing.T, columns, where, entryColumns, index string) string {
 	t.Helper()
 	var rows, entries []string
 	for _, shard := range cluster.Shards {
@@ -131,7 +143,5 @@ func sameEntries(t *testing.T, columns, where, entryColumns, index string) {
 	}
 	slices.Sort(rows)
 	slices.Sort(entries)
-	if diff := cmp.Diff(rows, entries); diff != "" {
-		t.Errorf("entries of %s differ (-rows +entries)\n%s", index, diff)
-	}
+	return cmp.Diff(rows, entries)
 }

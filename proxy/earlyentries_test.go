@@ -256,13 +256,31 @@ func TestEntriesWaitForARestorePoint(t *testing.T) {
 func TestEntriesOfHiddenRows(t *testing.T) {
 	k := newAlbumKit(t)
 	k.connect().does("GRANT CREATE ON SCHEMA public TO plain")
-	c := k.connectAs("plain")
+	c, other := k.connectAs("plain"), k.second()
 	k.do(c, "CREATE TABLE secrets (id int PRIMARY KEY, user_id bigint NOT NULL)", "CREATE POLICY adds ON secrets FOR INSERT WITH CHECK (true)",
-		"INSERT INTO secrets VALUES (1, U0), (2, U0), (3, U0)", "DELETE FROM secrets WHERE id < 3",
-		"ALTER TABLE secrets ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY", "INSERT INTO secrets VALUES (1, U1)")
+		"INSERT INTO secrets VALUES (0, U0), (1, U0), (2, U0), (3, U0)")
+	if err := other.srv.Schema.Reload(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	other.connect().does("DELETE FROM secrets WHERE id = 0") // only the service user can tell later that this row is gone
+	k.do(c, "DELETE FROM secrets WHERE id = 1", "BEGIN", "DELETE FROM secrets WHERE id = 2",
+		"ALTER TABLE secrets ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY", "INSERT INTO secrets VALUES (1, U1), (2, U1)", "COMMIT",
+		"INSERT INTO secrets VALUES (0, U1)")
 	c.wantDetail(k.users.Replace("INSERT INTO secrets VALUES (3, U1)"), "23505", "")
 	c.want(k.users.Replace("INSERT INTO secrets VALUES (4, U1); INSERT INTO secrets VALUES (4, U2)"), "C:INSERT 0 1 E:23505 Z:I")
 	k.wantEntriesRight()
+}
+
+// TestHintsBeforeManyEntries has a report that begins with hints, and goes on with seals when the transaction's locks are used up.
+func TestHintsBeforeManyEntries(t *testing.T) {
+	k := newNamesKit(t)
+	c := k.connect()
+	for _, rows := range []string{"50", "600"} {
+		k.do(c, "TRUNCATE names CASCADE", "INSERT INTO names SELECT g, U0, g FROM generate_series(1, "+rows+") g", "INSERT INTO names VALUES (0, U1, '7x')")
+		c.fails(k.users.Replace("UPDATE names SET name = name || 'x' WHERE user_id = U0"), "23505")
+		k.do(c, "DELETE FROM names WHERE id = 0", "UPDATE names SET name = name || 'x' WHERE user_id = U0")
+		k.wantEntriesRight()
+	}
 }
 
 // TestMergeBehindADelete gives a value to a user of another shard, while the entry of the deleted row is still there.

@@ -32,6 +32,20 @@ func (tx *Transaction) LeaveEntry(e entries.Entry) {
 	tx.Early.Left = append(tx.Early.Left, Left{e, tx.Sequence})
 }
 
+// Of returns all entries of one table.
+func (e *Early) Of(table string) (texts []string) {
+	all := slices.Clone(e.Added)
+	for _, left := range e.Left {
+		all = append(all, left.Entry)
+	}
+	for _, entry := range all {
+		if entry.Table == table {
+			texts = append(texts, entry.Text)
+		}
+	}
+	return texts
+}
+
 // rollBackTo follows a return to the savepoint with this transaction.Block.Sequence.
 func (e *Early) rollBackTo(savepoint int) {
 	e.Left, e.undone = slices.DeleteFunc(e.Left, func(l Left) bool { return l.since >= savepoint }), true

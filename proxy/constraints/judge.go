@@ -122,6 +122,30 @@ func (s *Settler) forgetStale(ctx context.Context, finder router.Finder, places 
 	return nil
 }
 
+// SweepNow removes the entries without rows of which the proxy knows, before row level security hides the rows of a table. The table may be nil.
+func (s *Settler) SweepNow(ctx context.Context, t *topology.Table) error {
+	if t == nil || s.params.Modes() != (parameters.Modes{}) { // an old snapshot cannot judge
+		return nil
+	}
+	s.client.Waiter.Task.AnnounceBlocking()
+	for _, u := range t.Uniques {
+		name := topology.EntriesName(t.Schema, u.Name).Name
+		doubted := append(s.cluster.Entries.Doubted(name), s.tx.Early.Of(name)...)
+		if len(doubted) == 0 {
+			continue
+		}
+		sweep, err := s.sweepOf(ctx, name)
+		if sweep != nil {
+			sweep.Await = sweep.Ask
+			_, _, err = sweep.Run(ctx, doubted)
+		}
+		if err != nil && !errors.Is(err, globalindex.ErrSkipped) {
+			return err
+		}
+	}
+	return nil
+}
+
 // askWithin is the globalindex.Asker of the session.
 func (s *Settler) askWithin(ctx context.Context, shard topology.ShardID, call globalindex.Call) (rows [][]string, err error) {
 	err = s.branches.OnPrimary(ctx, shard, func(b *branch.Branch, receive func() error) error {

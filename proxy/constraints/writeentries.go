@@ -94,11 +94,16 @@ func (s *Settler) writeOnShards(ctx context.Context, changes entryChanges, many 
 	if !many {
 		early = s.beginEarly(ctx, changes)
 	}
+	for shard, list := range changes {
+		if early[shard] == nil && err == nil { // before any branch owes an answer
+			changes[shard], err = s.confirmHints(ctx, list)
+		}
+	}
 	var sent []*entryWrite
 	members := sync.OnceValue(func() transaction.Members { return s.membersWith(changes) })
 	for _, shard := range slices.Sorted(maps.Keys(changes)) {
 		list := changes[shard]
-		if w := early[shard]; w != nil {
+		if w := early[shard]; w != nil && err == nil {
 			list, err = s.finishEarly(ctx, w)
 		}
 		if err == nil {

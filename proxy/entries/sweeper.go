@@ -70,6 +70,15 @@ func (s *Store) Doubt(list ...Entry) {
 	}
 }
 
+// Doubted returns the entries of a table that wait for the sweeper. It waits for the end of a round.
+func (s *Store) Doubted(table string) []string {
+	s.doubts.sweeping.Lock()
+	defer s.doubts.sweeping.Unlock()
+	s.doubts.mu.Lock()
+	defer s.doubts.mu.Unlock()
+	return slices.Collect(maps.Keys(s.doubts.tries[table]))
+}
+
 // IsBehind reports whether the sweeper has so much work that transactions should remove their entries themselves.
 func (s *Store) IsBehind() bool { return s.doubts.count.Load() > doubtsMax/2 }
 

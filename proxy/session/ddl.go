@@ -39,6 +39,9 @@ func (s *runner) runDDL(ctx context.Context, t *router.Template, shards []topolo
 	if t.DDL.GrantsColumns {
 		s.tx.Changes = inspect.Everything
 	}
+	if err := s.constraints.SweepNow(ctx, t.DDL.Hides); err != nil {
+		return err
+	}
 	defer s.client.BeginDDL()()
 	d := &DDL{s: s, t: t, bound: bound}
 	if d.locksFirstShard() {

@@ -181,6 +181,8 @@ func (p *Planner) alterCommand(table *topology.Table, d *definition, c *pg.Alter
 		}
 	case pg.AlterTableType_AT_ChangeOwner: // its entries get the same owner
 		p.Change.Reshapes, p.Change.Owner = table, true
+	case pg.AlterTableType_AT_EnableRowSecurity, pg.AlterTableType_AT_ForceRowSecurity:
+		p.Change.Hides = table
 	case pg.AlterTableType_AT_DropConstraint:
 		p.Change.Drops = append(p.Change.Drops, c.Name)
 	case pg.AlterTableType_AT_AddConstraint:

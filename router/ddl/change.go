@@ -25,6 +25,7 @@ type Change struct {
 	Retypes   bool               // among the columns is the shard key, whose values keep their hash
 	Rewrites  bool               // the statement computes new values for an existing column
 	Unfences  []*topology.Table  // tables whose fence triggers would be in the way
+	Hides     *topology.Table    // row level security may hide the rows of this table from its owner
 	Joins     *topology.Table    // a table outside of any family that becomes a partition or inherits
 	Extends   *Extension         // new columns of a reference table
 	Renumbers *NewNumbers        // new columns with sequences in a sharded table
