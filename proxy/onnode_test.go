@@ -43,7 +43,8 @@ func TestOnNode(t *testing.T) {
 // TestMayOpen holds that the budget bounds the sessions, and that the proxy's own work comes on top.
 func TestMayOpen(t *testing.T) {
 	s := newKit(t, func(c *cluster.Config) { c.Pools.Max, c.Pools.Total = 10, 45 }).srv
-	for shards, want := range map[int]int{1: 20 + 4 + 1, 2: 40 + 8 + 2, 3: 45 + 12 + 3, 100: 45 + 32 + 100} { // two roles: the superuser's and plain
+	// Each shard also has three connections that sessions share.
+	for shards, want := range map[int]int{1: 23 + 4 + 1, 2: 45 + 8 + 2, 3: 45 + 12 + 3, 100: 45 + 32 + 100} { // two roles: the superuser's and plain
 		if got := s.MayOpen(shards); got != want {
 			t.Errorf("%d shards: %d, want %d", shards, got, want)
 		}

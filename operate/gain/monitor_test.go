@@ -89,7 +89,7 @@ func TestMonitor(t *testing.T) {
 		c := newCluster(t)
 		peer := c.start(t, "s1", nil)
 		m := c.start(t, "s2", peer)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Hour + time.Millisecond) // so that no sample is taken at the moment at which the counters grow
 		if r, _ := m.Watched(); c.questions.Load() != 0 || r.Tables[0].Bytes != -1 {
 			t.Errorf("an idle cluster got %d questions, and has the tables %s; want no question and no size", c.questions.Load(), describe(r.Tables))
 		}

@@ -33,6 +33,9 @@ func (s *Set) BeginStatement(t *router.Template) {
 	}
 }
 
+// Statement returns the argument of the last BeginStatement, or nil.
+func (s *Set) Statement() *router.Template { return s.held.statement }
+
 // noteLocks notes where the session may have taken locks since it was last called.
 func (s *Set) noteLocks() {
 	h := &s.held

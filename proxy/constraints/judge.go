@@ -71,12 +71,11 @@ func (s *Settler) judgeRivals(ctx context.Context, sweep globalindex.Sweep, w *e
 }
 
 // ConfirmFound forgets those of the entries just looked up that have no row, if they could lead the new row of an upsert to a wrong shard.
-// A first attempt takes that risk, as the fence refuses such a row. But triggers and policies would run there before the fence.
 func (s *Settler) ConfirmFound(ctx context.Context, found []router.Entry) error {
 	e := &s.stmt.Entries
 	places := make(map[router.Finder][]int64)
 	for _, entry := range found {
-		if len(e.Known[entry]) > 0 && slices.Contains(e.Arbiters, entry.Finder) && (s.confirmsAll() || entry.Of.Triggers || entry.Of.Policies) {
+		if len(e.Known[entry]) > 0 && slices.Contains(e.Arbiters, entry.Finder) && !s.mayRisk(entry.Finder, len(found)) {
 			places[entry.Finder] = append(places[entry.Finder], entry.Place)
 		}
 	}
@@ -89,6 +88,17 @@ func (s *Settler) ConfirmFound(ctx context.Context, found []router.Entry) error 
 		}
 	}
 	return nil
+}
+
+// riskedMax bounds the entries of an upsert with RETURNING that are not confirmed. The answer to more may be too long to take back.
+const riskedMax = 100
+
+// mayRisk reports whether an upsert can follow so many unconfirmed entries: the fence refuses a row on a wrong shard, and the statement runs again.
+// Triggers and policies would run there before the fence.
+func (s *Settler) mayRisk(f router.Finder, count int) bool {
+	t := s.branches.Statement()
+	return !s.confirmsAll() && !s.IsDeferring() && !f.Of.Triggers && !f.Of.Policies &&
+		t != nil && slices.Contains(t.Effects.Conflicts, f) && (count <= riskedMax || !t.Traits.Returns)
 }
 
 // confirmsAll reports whether an upsert runs again for the rows that it meets, or could not do so.

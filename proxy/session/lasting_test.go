@@ -27,7 +27,7 @@ const (
 	constraints.open dispatch.session copier.drawValues
 	names.binding names.doubted names.portals names.portal names.owed answers.notifications answers.senders
 	rounds.repeat rounds.saved rounds.recalled rounds.ran rounds.statements runner.spans runner.schemaRead locate.Locked
-	pipeline.bindMessage pipeline.formats pipeline.skip`
+	pipeline.bindMessage pipeline.formats pipeline.skip fanout.scratch settings.wantsModules rounds.cost`
 )
 
 // TestRestingKeepsAll fails for a new field of a session, until somebody has decided whether it outlives a transaction.
