@@ -23,7 +23,7 @@ QUICK_E2E   = ^Test(Differential|RandomTransactions|Rights|Wire|WriteMatrix)$$/^
 # Only make full runs these packages and tests. With -short, the corpus and the generated writes are samples: see docs/internals/development.md.
 ifndef FULL
 LEFT_OUT  = ./bench/... ./e2e/apps
-E2E_FLAGS = -short -skip '^Test(Adopt|Doctor|EarlierReleases|ManyShards|MoveCrashes|MoveOfNullKeys|OnlineUpgrade|PgUpgrade|PlacesOnline|PlacesWhileMoving|RestoredShard|RestorePoint|SingleTables|TopologyIsShared|TPCBFaults)$$'
+E2E_FLAGS = -short -skip '^Test(Adopt|Doctor|EarlierReleases|LedgerWithoutStreams|ManyShards|MoveCrashes|MoveOfNullKeys|OnlineUpgrade|PgUpgrade|PlacesOnline|PlacesWhileMoving|RestoredShard|RestorePoint|SingleTables|TopologyIsShared|TPCBFaults)$$'
 SLOW      = |ChangedResult|Exact|LocksComeInOneOrder|MoveIsVerifiedOnTheWayBack|MoveSurvives.*|Orphans|ReadYourWrites
 endif
 
@@ -122,7 +122,7 @@ versions: setup build
 # Moves and faults under load for SOAK, all that can become of a shard's servers, a victim at every state of a move, random statements, and the tests with
 # package rapid, all by a new seed. SHARDPROXY_SEED repeats the faults of an earlier run.
 soak:
-	$(NEW_SEED) SHARDPROXY_SOAK=$(SOAK) $(GO) test -count=1 -timeout 24h -v -run '^Test(Ledger|Failover|MoveCrashes)$$' ./e2e
+	$(NEW_SEED) SHARDPROXY_SOAK=$(SOAK) $(GO) test -count=1 -timeout 24h -v -run '^Test(Ledger.*|Failover|MoveCrashes)$$' ./e2e
 	$(GO) test -count=1 -timeout 24h -v -run '^Test(Random.*|MovingPlans)AreExact$$' ./router -exact.count=20000 -exact.seed=$$(date +%s)
 	$(GO) test -count=1 -timeout 24h $$(grep -rl --include='*_test.go' '"pgregory.net/rapid"$$' . | xargs dirname | sort -u) -rapid.seed=0 -rapid.checks=1000
 

@@ -43,6 +43,7 @@ func TestChanges(t *testing.T) {
 	}})
 	t.Run("as from one server", c.asFromOneServer)
 	t.Run("positions", c.positions)
+	t.Run("a key that is used again", c.reusedKeys)
 	t.Run("slot functions", c.slotFunctions)
 	t.Run("current position", c.currentPosition)
 	t.Run("snapshots", c.snapshots)
@@ -248,6 +249,31 @@ func (c *changesTest) positions(t *testing.T) {
 	if left := onShard(t, c.Shards[0], "SELECT slot_name FROM pg_replication_slots WHERE slot_name LIKE 'pos%' "+
 		"UNION ALL SELECT name FROM shardproxy.stream_rounds WHERE name = 'pos'"); len(left) > 0 {
 		t.Errorf("after DROP_REPLICATION_SLOT there is still %v", left)
+	}
+}
+
+// reusedKeys checks that a key is freed on one shard before another transaction takes it on the other. Else a subscription would stop for good.
+func (c *changesTest) reusedKeys(t *testing.T) {
+	c.table(t, "tickets")
+	c.app.must(t, "DELETE FROM tickets")
+	r := c.reader(t, c.DSN())
+	c.must(t, r, "CREATE_REPLICATION_SLOT reuse TEMPORARY LOGICAL pgoutput NOEXPORT_SNAPSHOT")
+	for round := range 2 {
+		c.ctl.ok("unique", "mend") // no entry of a deleted row is left to order the two
+		for id := 1; id <= 20; id++ {
+			c.app.mustf(t, "INSERT INTO tickets VALUES (%d, %d)", id, id+round)
+		}
+		for id := 1; id <= 20 && round < 1; id++ {
+			c.app.mustf(t, "DELETE FROM tickets WHERE user_id = %d", id+round)
+		}
+	}
+	c.app.must(t, "INSERT INTO tickets SELECT -g, g FROM generate_series(0, 8) g")
+	m := &mirror{tables: map[string]map[string]string{"tickets": {}}}
+	for _, tx := range c.readTo(t, r, "reuse", "tickets", 0, "tickets") {
+		m.apply(tx.changes)
+	}
+	if rows := m.rows("tickets"); len(m.faults) > 0 || len(rows) != 29 {
+		t.Errorf("the stream gives %v with the faults %v, want 29 rows", rows, m.faults)
 	}
 }
 

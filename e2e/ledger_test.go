@@ -56,12 +56,25 @@ type ledgerTest struct {
 //
 // make soak lets it go on for longer.
 func TestLedger(t *testing.T) {
+	testLedger(t, true)
+}
+
+// TestLedgerWithoutStreams has the same faults where entries are written outside of the transactions.
+func TestLedgerWithoutStreams(t *testing.T) {
+	testLedger(t, false)
+}
+
+func testLedger(t *testing.T, streamed bool) {
+	t.Helper()
 	needCluster(t)
 	l := newLedgerTest(t, failoverShard)
 	defer l.tellStory(t)
 	b := l.openBook(t)
 	f := b.openFamilies(t)
-	followers := l.follow(t)
+	var followers []*follower
+	if streamed {
+		followers = l.follow(t)
+	}
 	histories := b.openLists(t)
 	b.progress(t, "all write and read before anything is disturbed")
 	for _, h := range histories {

@@ -20,8 +20,7 @@ var hintsQuery = &backend.Statement{Name: backend.StatementPrefix + "hints", SQL
 
 // takesHints reports whether a write on one shard is likely to report nothing but entries, which can all be changed outside of the transaction.
 func (s *Settler) takesHints(t *router.Template) bool {
-	snap := s.cluster.Snapshot()
-	return s.changes.reports && snap.Schema.Levels.EarlyEntries() && len(snap.Moving()) == 0 && !s.params.Foreign && s.tx.Own == nil &&
+	return s.changes.reports && s.entriesGoFirst() && len(s.cluster.Snapshot().Moving()) == 0 && !s.params.Foreign && s.tx.Own == nil &&
 		s.params.Modes().Isolation == parameters.ReadCommitted && !s.branches.HasEntries() && !s.cluster.Entries.IsBehind() &&
 		!s.cluster.Entries.IsFilling() && t.Habits().Strays.Load() == 0 && t.Habits().Hints.Draw()
 }

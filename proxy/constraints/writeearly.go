@@ -78,9 +78,15 @@ func (s *Settler) beginEarly(ctx context.Context, changes entryChanges) map[topo
 	return writes
 }
 
+// entriesGoFirst reports whether the cluster allows early writes. The merged stream orders two rows with one value by markers on its entry's shard.
+func (s *Settler) entriesGoFirst() bool {
+	schema := s.cluster.Snapshot().Schema
+	return schema.Levels.EarlyEntries() && !schema.Streamed
+}
+
 // planEarly returns the write for the changes of one shard, or nil if they must be in the transaction.
 func (s *Settler) planEarly(shard topology.ShardID, list []globalindex.EntryChange) *earlyWrite {
-	if s.changes.moves || !s.branches.MayShare(shard, true) {
+	if s.changes.moves || !s.entriesGoFirst() || !s.branches.MayShare(shard, true) {
 		return nil
 	}
 	w := &earlyWrite{shard: shard}
