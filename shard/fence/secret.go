@@ -99,14 +99,13 @@ func CopySecret(ctx context.Context, from, to inspect.Query) error {
 	return err
 }
 
-// copyLevelSix copies the functions in which a shard of feature level 6 differs from FunctionsSQL. Proxies of that level need them until the upgrade.
+// copyLevelSix copies the function that a shard of feature level 6 has beyond FunctionsSQL. Proxies of that level need it until the upgrade.
 func copyLevelSix(ctx context.Context, from, to inspect.Query) error {
-	rows, err := from(ctx, `SELECT pg_catalog.pg_get_functiondef(f), pg_catalog.pg_get_functiondef('shardproxy.demand_proof'::pg_catalog.regproc)
-		FROM pg_catalog.to_regproc('shardproxy.decide_ahead') f WHERE f IS NOT NULL`)
+	rows, err := from(ctx, `SELECT pg_catalog.pg_get_functiondef(f) FROM pg_catalog.to_regproc('shardproxy.decide_ahead') f WHERE f IS NOT NULL`)
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	_, err = to(ctx, strings.Join(rows[0], ";")+"; GRANT EXECUTE ON FUNCTION shardproxy.decide_ahead TO PUBLIC")
+	_, err = to(ctx, rows[0][0]+"; GRANT EXECUTE ON FUNCTION shardproxy.decide_ahead TO PUBLIC")
 	return err
 }
 
