@@ -320,3 +320,49 @@ func TestMadeUpHints(t *testing.T) {
 	}
 	k.wantEntriesRight()
 }
+
+// TestEntriesWithoutRowsOutliveDDL passes values of several types from shard to shard, with a schema change between the DELETE and the INSERT.
+// The columns have the names of variables and key words of PL/pgSQL.
+func TestEntriesWithoutRowsOutliveDDL(t *testing.T) {
+	k := newAlbumKit(t)
+	c, plain := k.connect(), k.plain()
+	same := func(statements ...string) {
+		t.Helper()
+		for _, sql := range statements {
+			sql = k.users.Replace(sql)
+			if got, want := c.roundTrip(askings[0].messages(sql)...), plain.roundTrip(askings[0].messages(sql)...); got != want {
+				t.Fatalf("%s = %s (%s), want %s", sql, got, c.detail, want)
+			}
+		}
+	}
+	t.Cleanup(func() { k.watcher.does("DROP SCHEMA IF EXISTS one, two, three CASCADE") })
+	for _, each := range []*client{c, plain} {
+		k.do(each, "CREATE SCHEMA one", "CREATE SCHEMA two", "SET search_path = one, two, three", "CREATE EXTENSION citext",
+			"SET TimeZone = 'Asia/Tokyo'", "SET DateStyle = 'SQL, DMY'", "SET extra_float_digits = -3", "SET IntervalStyle = sql_standard",
+			"CREATE TYPE tone AS ENUM ('low', 'high')",
+			`CREATE TABLE things (user_id bigint NOT NULL, e citext UNIQUE, v timestamptz UNIQUE, by tone UNIQUE, loop float8 UNIQUE,
+				found int UNIQUE, entry interval UNIQUE, new bytea UNIQUE, r text[] UNIQUE)`)
+	}
+	values := []string{"'Ab'", "'01/02/2020 03:04'", "'low'", "0.1234567890123456", "7", "'-1 2:03:04'", `'\x00ff'`, `'{"a,b",NULL}'`}
+	for i, change := range []string{
+		"SELECT 1",
+		"ALTER TABLE things RENAME COLUMN v TO t",
+		"ALTER TABLE things SET SCHEMA two",
+		"ALTER SCHEMA two RENAME TO three",
+		"ALTER TABLE things RENAME TO old; CREATE TABLE things (LIKE old INCLUDING ALL)",
+		"DROP TABLE things; ALTER TABLE old RENAME TO things",
+		"ALTER TABLE things RENAME CONSTRAINT things_e_key TO other",
+		"ALTER TABLE things ALTER found TYPE bigint",
+		"ALTER TYPE tone RENAME TO pitch",
+		"TRUNCATE things",
+	} {
+		same("DELETE FROM things", change, fmt.Sprintf("INSERT INTO things VALUES (U%d, %s)", i%3, strings.Join(values, ", ")))
+		// The sweeper now doubts entries that have a row.
+		same("BEGIN", "DELETE FROM things", "ROLLBACK")
+		k.srv.Entries.Sweep(t.Context())
+		for at, value := range values {
+			same(fmt.Sprintf("INSERT INTO things VALUES (U%d, %s%s)", (i+1)%3, strings.Repeat("NULL, ", at), value))
+		}
+		same("SELECT * FROM things WHERE e = 'aB'", "SELECT * FROM things WHERE found = 7")
+	}
+}
