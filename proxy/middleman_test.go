@@ -126,7 +126,7 @@ func (m *middleman) pause() time.Duration {
 }
 
 // recoveryRound matches the statements of a round of recovery. They follow each other, so on a slow machine one falls into each run of leastCost.
-var recoveryRound = regexp.MustCompile(`SELECT gid\b|to_regclass\('shardproxy.commits'\)|DELETE FROM shardproxy.commits`)
+var recoveryRound = regexp.MustCompile(`SELECT gid\b|to_regclass\('shardproxy.commits'\)|[^(]DELETE FROM shardproxy.commits`)
 
 // up carries what the proxy says.
 func (m *middleman) up(l *link) {
