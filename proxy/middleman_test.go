@@ -132,6 +132,7 @@ var recoveryRound = regexp.MustCompile(`SELECT gid\b|to_regclass\('shardproxy.co
 func (m *middleman) up(l *link) {
 	defer m.gone(l)
 	buf := make([]byte, 256<<10)
+	readsFence := false // the proxy does so when it likes, and a rule for COMMIT must not take that one
 	for {
 		n, err := l.near.Read(buf)
 		if err != nil {
@@ -144,9 +145,11 @@ func (m *middleman) up(l *link) {
 		}
 		m.pause()
 		var r *midRule
-		if !look {
+		ends := bytes.HasSuffix(buf[:n], []byte("COMMIT\x00"))
+		if !look && (!readsFence || !ends) {
 			r = m.match(buf[:n])
 		}
+		readsFence = readsFence && !ends || bytes.Contains(buf[:n], []byte("READ ONLY; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit"))
 		if r != nil {
 			for _, other := range r.with {
 				other.cut()
