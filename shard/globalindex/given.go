@@ -12,7 +12,7 @@ import (
 
 // An index of topology.Drawn may have no entries. Then its rows are compared once, when it is made.
 // After that a trigger reports "given" values, which a statement writes in place of the default, and the proxy asks the other shards for them.
-// The table keeps that trigger while it has entries, so it can lose them at any time.
+// A table gets that trigger when it loses its entries. Partitions always have it, as they lose their entries by a statement on another table.
 
 //go:embed given.sql
 var givenSQL string
@@ -39,7 +39,15 @@ func Drawn(schema *topology.Schema) (list []Index) {
 }
 
 // Watches gives the triggers that a table must have, like Table.Watches.
-func Watches(t *topology.Table) (names []string) {
+func Watches(t *topology.Table) []string {
+	if len(t.Watches) == 0 && !t.InParts() {
+		return nil
+	}
+	return allWatches(t)
+}
+
+// allWatches is Watches for a table whose ids may lack entries.
+func allWatches(t *topology.Table) (names []string) {
 	for _, d := range t.Drawn() {
 		names = append(names, d.Watch())
 	}
@@ -51,8 +59,9 @@ func Watches(t *topology.Table) (names []string) {
 }
 
 // Watch is the SQL that gives a table the triggers of Watches, or "" if it has them. It does nothing on a shard that an earlier version has installed.
-func Watch(t *topology.Table) string {
-	wanted := Watches(t)
+func Watch(t *topology.Table) string { return watch(t, Watches(t)) }
+
+func watch(t *topology.Table, wanted []string) string {
 	if slices.Equal(wanted, t.Watches) {
 		return ""
 	}
@@ -100,12 +109,32 @@ func Holder(schema *topology.Schema, d topology.Drawn, foreign bool) string {
 // unwatched gives the SQL for the triggers that the wanted indexes of a schema lack.
 func unwatched(schema *topology.Schema, wanted func(Index) bool) (list []string) {
 	for _, t := range schema.Tables {
-		if sql := Watch(t); sql != "" && slices.ContainsFunc(t.Drawn(), func(d topology.Drawn) bool { return wanted(indexOf(schema, t, d.Unique)) }) {
+		sql := Watch(t)
+		if !hasIDEntries(schema, t) {
+			sql = watch(t, allWatches(t))
+		}
+		if sql != "" && slices.ContainsFunc(t.Drawn(), func(d topology.Drawn) bool { return wanted(indexOf(schema, t, d.Unique)) }) {
 			list = append(list, sql)
 		}
 	}
 	slices.Sort(list)
 	return list
+}
+
+// hasIDEntries reports whether all indexes of a table that could do without entries have them.
+func hasIDEntries(schema *topology.Schema, t *topology.Table) bool {
+	return !slices.ContainsFunc(t.Drawn(), func(d topology.Drawn) bool { return schema.Entries(t, d.Unique) == nil })
+}
+
+// dropNeedlessWatches returns SQL that follows other statements, and drops the triggers that a table of level 6 has although its ids have entries.
+func dropNeedlessWatches(schema *topology.Schema, t *topology.Table) (sql string) {
+	if t.InParts() || t.SparesIDEntries() || !hasIDEntries(schema, t) {
+		return ""
+	}
+	for _, name := range t.Watches {
+		sql += "; DROP TRIGGER IF EXISTS " + topology.Identifier(name) + " ON " + t.SQL()
+	}
+	return sql
 }
 
 // compare looks for rows with equal values in an index that needs no entries. It writes entries for that, and removes them again.

@@ -22,7 +22,11 @@ type renewal struct {
 func renewals(schema *topology.Schema) (list []renewal) {
 	for _, x := range All(schema) {
 		if schema.FillingEntries(x.Table, x.Unique) != nil {
-			list = append(list, renewal{x.Entries(), x.Table, x.Make(false), x.Arm()})
+			arm := x.Arm()
+			if _, drawn := x.Table.DrawnBy(x.Unique); drawn { // id_entries = off would drop its functions
+				arm += dropNeedlessWatches(schema, x.Table)
+			}
+			list = append(list, renewal{x.Entries(), x.Table, x.Make(false), arm})
 		}
 	}
 	parents := schema.KeyParents()
