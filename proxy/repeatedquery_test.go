@@ -188,3 +188,29 @@ func TestRepeatedQueryIsCanceled(t *testing.T) {
 	holder.query("COMMIT")
 	compare("ROLLBACK TO a", sql, "COMMIT")
 }
+
+// TestRepeatedReadOfSeveralShards also changes the schema on the shards themselves, so that their prepared statements fail.
+func TestRepeatedReadOfSeveralShards(t *testing.T) {
+	k, c, compare := repeatedKit(t, 1, 100)
+	users := fmt.Sprintf("user_id IN (#, %d)", k.keyOn(1, 0))
+	compare(fmt.Sprintf("INSERT INTO notes (user_id, n) VALUES (#, 1), (%d, 2)", k.keyOn(1, 0)))
+	reads := []string{
+		"SELECT * FROM notes WHERE n = 1 AND " + users,
+		"SELECT * FROM notes WHERE " + users + " ORDER BY id DESC",
+		"SELECT sum(n) FROM notes WHERE " + users,
+		"SELECT slot / 0, price FROM notes WHERE n = 2 AND " + users,
+	}
+	for _, sql := range reads {
+		compare(sql)
+		before := preparedRuns(c, "%IN ($1, $2)%")
+		if compare(sql); preparedRuns(c, "%IN ($1, $2)%") == before {
+			t.Errorf("%s has not run as a prepared statement", sql)
+		}
+	}
+	for _, change := range []string{"ADD a int", "ALTER slot TYPE bigint USING 1", "RENAME price TO gone"} {
+		for _, db := range append(shardDatabases(), "plain") {
+			k.pg.Exec(t, db, "ALTER TABLE notes "+change)
+		}
+		compare(slices.Concat(reads, reads, []string{"BEGIN"}, reads, []string{"COMMIT"})...)
+	}
+}

@@ -34,7 +34,7 @@ type Parameterised struct {
 // repeats is what a Template knows of its executions by the simple protocol.
 type repeats struct {
 	calls atomic.Int64                    // until the first form is made
-	forms [2]atomic.Pointer[repeatedForm] // of the statement itself, and of its Try
+	forms [4]atomic.Pointer[repeatedForm] // of the statement itself, of its Try, and of its scans
 }
 
 // repeatedForm says how the texts of one shape are parameterised. The literals that stay in the text, and its comments, make variants of the shape.
@@ -55,7 +55,7 @@ type variant struct {
 	calls int
 }
 
-// Parameterise counts a text that one shard runs for t. ok is true if the text has come threshold times, and means the same with parameters.
+// Parameterise counts a text that shards run for t. ok is true if the text has come threshold times, and means the same with parameters.
 func (t *Template) Parameterise(schema *topology.Schema, env *Env, sql string, threshold int, sc *Scratch) (p Parameterised, ok bool) {
 	r := &t.habits.repeats // not those of a sample: each length of a list would be another statement
 	first := r.forms[0].Load()

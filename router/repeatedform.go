@@ -15,7 +15,8 @@ import (
 
 // formReader finds the literals of a statement that may become parameters:
 //
-//	WHERE column = literal, or IN (literals)    for a shard key or a part of the primary key; for any column if a unique index leaves one row
+//	WHERE column = literal, or IN (literals)    for a shard key, a part of the primary key, or a reference to a sharded table;
+//	                                            for any column if a unique index leaves one row
 //	VALUES (literal), SET column = literal
 //	SET column = column + number
 //
@@ -179,13 +180,21 @@ func (a *formReader) readWhere(where *pg.Node, target *pg.RangeVar, from []*pg.N
 			return !u.Partial && !u.Repeats() && !slices.ContainsFunc(u.Columns, func(name string) bool { return values[name] == nil })
 		})
 		for i := range table.Columns {
-			if c := &table.Columns[i]; oneRow || i == table.Key || slices.Contains(table.Primary, c.Name) {
+			if c := &table.Columns[i]; oneRow || i == table.Key || slices.Contains(table.Primary, c.Name) || a.refersToMany(table, c.Name) {
 				for _, value := range values[c.Name] {
 					a.parameterise(value, table, c)
 				}
 			}
 		}
 	}
+}
+
+// refersToMany reports whether a column is a foreign key to a sharded table. One to a short list, such as of states, needs the statistics of its value.
+func (a *formReader) refersToMany(table *topology.Table, column string) bool {
+	return slices.ContainsFunc(table.ForeignKeys, func(f topology.ForeignKey) bool {
+		parent := a.schema.KeyParent(&f)
+		return slices.Equal(f.Columns, []string{column}) && parent != nil && parent.Kind.ByKey()
+	})
 }
 
 // plainTables returns the tables of a FROM. ok is false if it has other items, or renames or merges columns.

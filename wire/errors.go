@@ -141,6 +141,11 @@ func (e *Error) Fatal() bool {
 	return e.Severity == SeverityFatal || e.Severity == SeverityPanic
 }
 
+// Interrupted reports whether the error comes from a cancel, a timeout or another transaction, and not from the statement itself.
+func (e *Error) Interrupted() bool {
+	return e.Code == CodeQueryCanceled || e.Code == CodeLockNotAvailable || strings.HasPrefix(e.Code, "40")
+}
+
 // Append appends e as a whole ErrorResponse.
 func (e *Error) Append(dst []byte) []byte { return e.append(dst, 'E', SeverityError) }
 

@@ -21,6 +21,7 @@ type boundQuery struct {
 	*execute.Fragment
 	on        *branch.Branch
 	statement *backend.Statement
+	bind      []byte
 	portal    string
 	parse     lane.Reply
 }
@@ -55,6 +56,7 @@ func (s *statement) queriesOf(ctx context.Context, fragments []execute.Fragment,
 		default:
 			continue
 		}
+		q.bind = f.Bind
 		queries = append(queries, q)
 	}
 	return queries, nil
@@ -90,7 +92,11 @@ func (s *statement) bindAsCut(ctx context.Context, queries []boundQuery, run fun
 		how.Missed = s.describeAgain
 		defer func() { s.reuses = false }()
 	}
-	return s.branches.Cuts.Take(ctx, branches, how)
+	take := func() error { return s.branches.Cuts.Take(ctx, branches, how) }
+	if p := s.prepareRepeated(queries); p != nil {
+		return s.bindRepeated(p, queries[0].statement, branches, take)
+	}
+	return take()
 }
 
 // describeAgain returns the error by which a read runs again without a kept description, or nil if it cannot. The commit that has spoiled its cut may be
@@ -122,7 +128,7 @@ func (s *statement) bindQuery(q boundQuery) {
 		}
 	}
 	q.on.SendParse(q.statement, q.parse)
-	q.on.Bind(q.portal, q.statement.Name, q.Bind, lane.BindHidden)
+	q.on.Bind(q.portal, q.statement.Name, q.bind, lane.BindHidden)
 }
 
 // runAsCut binds queries as a cut. run adds the messages that execute a query, and receive waits for its answer. Queries that may wait for

@@ -24,6 +24,9 @@ const (
 	releasePortal = backend.StatementPrefix + "release"
 )
 
+// RepeatedSuffix ends the name of a statement that stands in for a Query. A client's statement of the same text must keep its description.
+const RepeatedSuffix = "-query"
+
 // repeatedQuery is the state of such an answer.
 type repeatedQuery struct {
 	router.Parameterised
@@ -49,7 +52,7 @@ func (l *Lane) QueryPrepared(sql, name string, p router.Parameterised) {
 		l.Sync()
 	}
 	q := &repeatedQuery{Parameterised: p, replay: wire.AppendQuery(make([]byte, 0, len(sql)+6), sql), inBlock: l.Begun, undoable: !l.Begun, descriptions: 1}
-	q.statement.Name = name + "-query" // a client's statement of the same text must keep its description
+	q.statement.Name = name + RepeatedSuffix
 	if p.TypeCheck != "" {
 		q.typeCheck.Name, q.descriptions = name+"-types", 2
 	}
@@ -162,8 +165,7 @@ func (q *repeatedQuery) judgeError(conn *backend.Conn, m []byte) []byte {
 	}
 	if q.descriptions > 0 {
 		conn.Spoil(&q.statement)
-		interrupted := e.Code == wire.CodeQueryCanceled || e.Code == wire.CodeLockNotAvailable || strings.HasPrefix(e.Code, "40")
-		if q.undoable && !interrupted {
+		if q.undoable && !e.Interrupted() {
 			return nil
 		}
 	}
