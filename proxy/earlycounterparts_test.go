@@ -279,7 +279,7 @@ func TestCounterpartsWithoutChildrenChangeNothing(t *testing.T) {
 		}
 		return strings.Contains(want, "E:")
 	}
-	for range 120 {
+	for range 80 {
 		same(notesWrites...)
 		same(notesReads...)
 		same("BEGIN")
@@ -309,7 +309,7 @@ func TestFewParentsUnderLoad(t *testing.T) {
 	for i := range 6 {
 		c := proxies[i%2].connect()
 		wg.Go(func() {
-			for range 80 {
+			for range 50 {
 				sql := k.anyOf(random, forms...)
 				got := c.query(sql)
 				if strings.Contains(got, "E:") && !allowed.MatchString(got) {

@@ -69,16 +69,17 @@ func (k *albumKit) anyOf(random *rand.Rand, forms ...string) string {
 	}))
 }
 
+// anyViolation makes answers comparable: a row may violate two constraints, and the shards check foreign keys first.
+func anyViolation(answer string) string {
+	return strings.Replace(answer[max(0, strings.Index(answer, "E:")):], "23503", "23505", 1)
+}
+
 // TestEntriesWithoutRowsChangeNothing reuses few values beside one PostgreSQL, so most statements meet the entries of deleted or rolled back rows.
 func TestEntriesWithoutRowsChangeNothing(t *testing.T) {
 	k, random := newNamesKit(t), pgtest.Random(t)
 	c, plain := k.connect(), k.plain()
 	var history []string
 	lasting := false
-	// A row may violate two constraints, and the shards check foreign keys first.
-	alike := func(answer string) string {
-		return strings.Replace(answer[max(0, strings.Index(answer, "E:")):], "23503", "23505", 1)
-	}
 	same := func(forms ...string) (failed bool) {
 		sql, asking := k.anyOf(random, forms...), askings[random.IntN(2)]
 		history = append(history, sql)
@@ -88,7 +89,7 @@ func TestEntriesWithoutRowsChangeNothing(t *testing.T) {
 			got = strings.Replace(got, "E:40001", "E:23503", 1)
 		}
 		lasting = strings.Contains(sql, "ISOLATION") || lasting && !strings.HasSuffix(want, "Z:I")
-		if alike(got) != alike(want) {
+		if anyViolation(got) != anyViolation(want) {
 			t.Fatalf("%s\n%s = %s (%s), want %s", strings.Join(history[max(0, len(history)-40):], ";\n"), asking.name, got, c.detail, want)
 		}
 		return strings.Contains(want, "E:")

@@ -21,10 +21,13 @@ func TestReferencesToAnotherShardAreCheap(t *testing.T) {
 	k.withLikes(c)
 	for _, encoding := range []string{"UTF8", "LATIN1"} {
 		c.does("BEGIN; SET LOCAL client_encoding = " + encoding)
-		own, _ := k.leastCost(func(int) { c.does(k.like(0, 2)) })
-		// One call on each of the two shards, and on each the wait for prepared parts.
-		if first, _ := k.leastCost(func(run int) { c.does(k.like(run, 3)) }); first > own+4 {
-			t.Errorf("%s: a new reference to another shard is %d statements, want at most %d", encoding, first, own+4)
+		var own int64
+		for range 2 { // a statement that has lately referred to another shard takes a savepoint
+			own, _ = k.leastCost(func(int) { c.does(k.like(0, 2)) })
+		}
+		// One call on each of the two shards, on each the wait for prepared parts, and the counterpart.
+		if first, _ := k.leastCost(func(run int) { c.does(k.like(run, 3)) }); first > own+5 {
+			t.Errorf("%s: a new reference to another shard is %d statements, want at most %d", encoding, first, own+5)
 		}
 		if again, _ := k.leastCost(func(run int) { c.does(k.like(run, 3)) }); again != own {
 			t.Errorf("%s: the same reference again is %d statements, want %d", encoding, again, own)
@@ -60,7 +63,7 @@ func TestReferenceBehindChangedParent(t *testing.T) {
 	c.want(like, "E:23503 Z:E")
 }
 
-func TestKnownCounterpartCommitsInOnePhase(t *testing.T) {
+func TestOnlyAWriteOfTheParentsShardTakesTwoPhases(t *testing.T) {
 	k := newKit(t)
 	c, other := k.connect(), k.connect()
 	k.withLikes(c)
@@ -69,18 +72,16 @@ func TestKnownCounterpartCommitsInOnePhase(t *testing.T) {
 		sql      string
 		prepares bool
 	}{
-		{like, true},
 		{like, false},
 		{"BEGIN; " + like + "; COMMIT", false},
-		{like + "; " + k.like(1, 3), true},
-		{k.like(2, 3) + "; " + like, true},
+		{like + "; " + k.like(1, 3), false},
+		{k.like(2, 3) + "; " + like, false},
+		{"BEGIN ISOLATION LEVEL REPEATABLE READ; " + like + "; COMMIT", false},
+		{"BEGIN ISOLATION LEVEL REPEATABLE READ; " + k.like(3, 3) + "; COMMIT", true},
 		{like + "; " + update, true},
 		{update + "; " + like, true},
 	} {
-		const crossings = "SELECT last_value FROM shardproxy.crossings"
-		before := k.ask(2, crossings)[0]
-		c.does(test.sql)
-		if got := k.ask(2, crossings)[0] != before; got != test.prepares {
+		if got := k.sends("PREPARE TRANSACTION", func() { c.does(test.sql) }); got != test.prepares {
 			t.Errorf("%s commits in two phases: %t, want %t", test.sql, got, test.prepares)
 		}
 	}
@@ -95,9 +96,10 @@ func TestLostLockOfAParent(t *testing.T) {
 	k := newKit(t)
 	c, other := k.connect(), k.connect()
 	k.withLikes(c)
-	c.does(k.like(0, 3))
+	likes := k.like(0, 3) + ", (" + itoa(k.keyOn(1, 0)) + ", 3)" // one row would take its key first
+	c.does(likes)
 	rule := k.mid[1].on("check_keys(true)", holdBack)
-	c.send(&pgproto3.Query{String: k.like(0, 3)})
+	c.send(&pgproto3.Query{String: likes})
 	<-rule.done
 	k.ask(2, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction'")
 	other.does("DELETE FROM posts WHERE id = 3")

@@ -203,8 +203,8 @@ func (f *family) check() {
 	f.t.Logf("%d cases: %v", len(f.cases), outcomes)
 	keys, here := all("SELECT id FROM shardproxy_index.posts"), all(`SELECT id FROM shardproxy_index."posts/here"`)
 	for post := range familyPosts {
-		// The likes of a post are on different shards, so each has a key there, and a counterpart beside the post.
-		if id := fmt.Sprint(post + 1); keys[id] != likes[id] || here[id] != likes[id] {
+		// The likes of a post are on different shards, so each has a key there, and a counterpart beside the post. A like that is undone may leave its counterpart.
+		if id := fmt.Sprint(post + 1); keys[id] != likes[id] || here[id] < likes[id] || here[id] > likes[id]+posts[id] {
 			f.t.Errorf("post %s has %d keys and %d counterparts, want %d of each", id, keys[id], here[id], likes[id])
 		}
 	}

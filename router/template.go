@@ -98,8 +98,11 @@ type Habits struct {
 	Identifies Odds
 
 	// Hints says whether it pays to ask only for the hints of this write. It misses if the shard has more to report.
-	Hints   Odds
-	repeats repeats
+	Hints Odds
+
+	// KeysFirst says whether it pays to let this INSERT add its keys by itself. It misses if the statement has to run again.
+	KeysFirst Odds
+	repeats   repeats
 }
 
 // Habits returns the statement's habits, which hold for all lengths of a long list.
@@ -255,6 +258,11 @@ func (t *Template) TakesSnapshot() bool {
 		return !t.Traits.Block || t.State.Cursor != ""
 	}
 	return false
+}
+
+// InsertsOneRow reports whether the statement is an INSERT of one row by VALUES, and writes nothing else.
+func (t *Template) InsertsOneRow() bool {
+	return t.Kind == Insert && len(t.Routing.rows) == 1 && len(t.Written) == 1
 }
 
 // Reservation is a sequence from which the body of a function draws numbers.

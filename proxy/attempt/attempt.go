@@ -59,6 +59,8 @@ type Retries struct {
 	Tried   bool    // it has missed on the shards that it could try
 	Doubted bool    // it has run again as it may have met something that was just being written
 
+	KeysLast bool // it has not got the parent of its new row at once
+
 	Followed Followed
 }
 

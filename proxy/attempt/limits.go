@@ -18,6 +18,7 @@ package attempt
 //	a new row of ON CONFLICT has met such a copy         the same, or where the row is          copiesMax         constraints/conflictcopies.go
 //	a new row of ON CONFLICT was on a wrong shard        the same, at last row by row           RefusalsMax       constraints/upsert.go
 //	the same, by an id that no global index has          the same, from a savepoint             once              execute/upsert.go
+//	the parent of a new row is locked or missing         the statement; savepoints as above     once              constraints/keysfirst.go
 //	in a transaction, the parent of a new row is not on  the statement, from a savepoint, or    once              session/recall.go
 //	the shard that the proxy remembers                   all messages of the round
 //	rows may have changed their shard meanwhile          the statement, if it has changed       followsMax        locate/followrows.go

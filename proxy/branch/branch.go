@@ -85,7 +85,7 @@ type inBlock struct {
 	decides bool // PostgreSQL cannot prepare it, as it has declared a cursor WITH HOLD, or has a table of collected rows
 	read    bool // it has read rows or entries
 
-	onlyParents bool // it has done nothing but lock parents of rows of other shards: see LocksParents
+	parents parentLocks
 
 	hasEntries bool // it has changed entries of global indexes, which other connections do not see
 
@@ -124,7 +124,7 @@ func (b *Branch) discarded() {
 
 // Writes notes that the branch writes rows of these shard keys.
 func (b *Branch) Writes(keys router.Keys) {
-	b.Wrote, b.locking, b.onlyEntries, b.onlyParents = true, true, false, false
+	b.Wrote, b.locking, b.onlyEntries, b.parents.only = true, true, false, false
 	b.keys.Add(keys)
 }
 
@@ -138,14 +138,6 @@ func (b *Branch) WritesEntries(keys router.Keys, locks bool) {
 // NoteWaiting notes that the branch waits for the writer of a unique value. Later statements must see all parts of that writer: see heldLocks.
 func (b *Branch) NoteWaiting() {
 	b.Wrote, b.onlyEntries, b.locking = true, b.onlyEntries || !b.Wrote, true
-}
-
-// LocksParents is Writes for a call that locks parents. The caller sets Changed unless their counterparts lead to the new children already.
-// The locks alone need no commit in two phases. They must last until the children's shards have the keys, which the question of findWriters proves.
-func (b *Branch) LocksParents() {
-	only := (b.onlyParents || !b.Wrote) && b.identity.XID == ""
-	b.Writes(router.Keys{})
-	b.onlyParents = only
 }
 
 // NoteUse notes that the current round uses the branch.

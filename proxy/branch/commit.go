@@ -42,13 +42,14 @@ func (tx *Transaction) commitBranches(ctx context.Context) error {
 		_ = tx.Rollback()
 		return err
 	}
+	parents := tx.withNewParents(writers)
 	if len(writers) > 1 {
-		return tx.commitTwoPhase(ctx, writers)
+		return tx.commitTwoPhase(ctx, append(writers, parents...))
 	}
 	var writer *Branch
 	if len(writers) == 1 { // it commits first: the locks on the other shards last until its rows are visible
 		writer = writers[0]
-		if err := tx.commitBranch(ctx, writer, ""); err != nil {
+		if err := tx.commitBehind(ctx, writer, parents); err != nil {
 			_ = tx.Rollback()
 			return err
 		}
@@ -74,14 +75,14 @@ func (tx *Transaction) commitBranches(ctx context.Context) error {
 }
 
 // commitBranch commits on one backend. It is an error if the shard has rolled the transaction back instead. If the answer
-// is lost, the shard is asked for the outcome. gid names the transaction's decision record, "" if it has none.
-func (tx *Transaction) commitBranch(ctx context.Context, b *Branch, gid string) error {
+// is lost, the shard is asked for the outcome. gid names the transaction's decision record, "" if it has none. before is SQL that leaves with COMMIT.
+func (tx *Transaction) commitBranch(ctx context.Context, b *Branch, before, gid string) error {
 	if err := b.Receive(); err != nil {
 		return err
 	}
 	identity := b.identity
 	b.Tag = ""
-	b.Query("COMMIT", lane.QueryHidden)
+	b.Query(before+"COMMIT", lane.QueryHidden)
 	err := b.ReceiveNoticed(true)
 	if lost, ok := err.(*lane.LostError); ok {
 		return tx.lookUpCommit(ctx, lost, identity, gid) // before the round ends, as its end counts as the time of the write
@@ -226,7 +227,7 @@ func (tx *Transaction) checkEntries() error {
 
 // mustTakePart reports whether the commit on a branch is known to have an effect. A notification has no transaction id before that.
 func (tx *Transaction) mustTakePart(b *Branch) bool {
-	return b.Changed || b.identity.XID != "" && !b.onlyParents || b.Temporary || b.Shard == topology.FirstShard && tx.set.held.notifies
+	return b.Changed || b.identity.XID != "" && !b.parents.only || b.Temporary || b.Shard == topology.FirstShard && tx.set.held.notifies
 }
 
 // findWriters returns the branches that must commit atomically. If the answers to the client's statements have not shown which these are, it asks the shards.
@@ -234,7 +235,7 @@ func (tx *Transaction) findWriters() ([]*Branch, error) {
 	var writers, asked []*Branch
 	known := 0
 	for _, b := range slices.Clone(tx.set.All) {
-		if !b.Begun || !b.Wrote {
+		if !b.Begun || !b.Wrote || b.parents.only && !b.parents.unproven && !tx.mustTakePart(b) {
 			continue
 		}
 		if err := b.Receive(); err != nil {

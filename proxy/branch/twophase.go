@@ -156,7 +156,7 @@ func (c *committingBranch) Receive() transaction.Answer {
 func (c *committingBranch) Prepared() { c.on.Begun = false }
 
 func (c *committingBranch) Commit(ctx context.Context, gid string) error {
-	return c.s.commitBranch(ctx, c.on, gid)
+	return c.s.commitBranch(ctx, c.on, "", gid)
 }
 
 func (c *committingBranch) LeaveOver(sql string) {

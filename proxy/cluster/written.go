@@ -29,6 +29,7 @@ type WrittenOn struct {
 	Unkeyed        Latest // writes whose shard keys are not known, or that have none
 	End            WALEnd // position of the primary's WAL, which covers the writes of all proxies: see proxy/branch/exact.go
 	EndedCrossings EndedCrossings
+	ParentAges     ParentAges
 }
 
 // Latest is the latest of the moments that it was given.

@@ -23,8 +23,14 @@ import (
 func (s *Settler) WriteOnOne(ctx context.Context, t *router.Template, p execute.Fragment, send func(*branch.Branch) (string, error)) (string, error) {
 	atOnce := s.reportsAtOnce(t)
 	if atOnce && s.takesHints(t) {
-		s.changes.hints = t
-		defer func() { s.changes.hints = nil }()
+		if s.changes.keysFirst = s.takesKeysFirst(t); s.changes.keysFirst {
+			s.open.trusted++
+			defer func() { t.Habits().KeysFirst.Note(!s.stmt.History.Retries.KeysLast) }()
+		}
+		if s.changes.keysFirst || t.Habits().Strays.Load() == 0 {
+			s.changes.hints = t
+		}
+		defer func() { s.changes.hints, s.changes.keysFirst = nil, false }()
 	}
 	if atOnce && s.commitsAtOnce() {
 		s.changes.commitFollows = true

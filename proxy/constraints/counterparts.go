@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"shardproxy/proxy/branch"
 	"shardproxy/proxy/rowbuf"
 	"shardproxy/router"
 	"shardproxy/router/shardkey"
@@ -173,8 +174,8 @@ func (s *Settler) lockLocated(ctx context.Context, keys string, wanted []wantedK
 				return false, err
 			}
 		}
-		if again || byKey {
-			continue
+		if again || byKey || s.changes.keysFirst {
+			break
 		}
 		var inVain []topology.ShardID
 		for shard, asked := range asks {
@@ -212,20 +213,20 @@ func (s *Settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 	if err != nil {
 		return err
 	}
-	array := list.Arrays(1)[0]
+	array, tags := list.Arrays(1)[0], children.Arrays(1)[0]
+	if s.counterpartsGoFirst(b, keys, wanted) {
+		if done, err := s.lockEarly(ctx, b, keys, array, tags, found); done || err != nil {
+			return err
+		}
+	} else if s.changes.keysFirst {
+		return nil
+	}
 	call := s.branches.Caller().FindKeys(keys, array)
 	if tagged {
-		call = s.branches.Caller().AddCounterparts(keys, array, children.Arrays(1)[0])
+		call = s.branches.Caller().AddCounterparts(keys, array, tags)
 	}
-	b.LocksParents()
-	if err := b.Call(call); err != nil {
+	if err := s.callForParents(b, call); err != nil {
 		return err
-	}
-	if err := s.fanout.PushOwn(b); err != nil {
-		return err
-	}
-	if err := b.Receive(); err != nil {
-		return s.OwnError(err)
 	}
 	if copied && len(b.Rows) > 0 {
 		return errCopiedCounterparts
@@ -236,19 +237,32 @@ func (s *Settler) lockOn(ctx context.Context, shard topology.ShardID, keys strin
 			found[row[0]] = true
 		}
 	}
-	onlyLocked := existed && !slices.ContainsFunc(wanted, func(w wantedKey) bool { return !w.Known }) && s.leadToChildren(keys, wanted)
+	onlyLocked := existed && !slices.ContainsFunc(wanted, func(w wantedKey) bool { return !w.Known }) && s.leadToChildren(keys, wanted, false)
 	b.Changed = b.Changed || len(b.Rows) > 0 && !onlyLocked
 	return nil
 }
 
-// leadToChildren reports whether new rows want these keys, and their counterparts alone lead a DELETE of the parents to the shards of these rows.
-func (s *Settler) leadToChildren(keys string, wanted []wantedKey) bool {
+// callForParents runs a call that locks parents.
+func (s *Settler) callForParents(b *branch.Branch, call globalindex.Call) error {
+	b.LocksParents(s.changes.keysFirst)
+	if err := b.Call(call); err != nil {
+		return err
+	}
+	if err := s.fanout.PushOwn(b); err != nil {
+		return err
+	}
+	return s.OwnError(b.Receive())
+}
+
+// leadToChildren reports whether new rows want these keys, and their counterparts lead a DELETE of the parents to the shards of these rows.
+// For a child table they do so only byEntries.
+func (s *Settler) leadToChildren(keys string, wanted []wantedKey, byEntries bool) bool {
 	if s.changes.moves || s.changes.recounts {
 		return false
 	}
 	referrers := s.branches.Schema.Current().Referrers(keys)
 	return !slices.ContainsFunc(wanted, func(w wantedKey) bool {
-		direct := func(r topology.Referrer) bool { return r.Tag == w.Tag && r.Table.Colocation == nil }
-		return w.Tag == 0 || w.from == topology.NoShard || !slices.ContainsFunc(referrers, direct)
+		leads := func(r topology.Referrer) bool { return r.Tag == w.Tag && (byEntries || r.Table.Colocation == nil) }
+		return w.Tag == 0 || w.from == topology.NoShard || !slices.ContainsFunc(referrers, leads)
 	})
 }

@@ -30,10 +30,13 @@ func (s *Settler) ListenFor(b *branch.Branch) {
 
 // listenSQL returns the statements of ListenFor.
 func (s *Settler) listenSQL() []string {
-	list := []string{"SET LOCAL shardproxy.telling = '1'"}
+	reporting := globalindex.Sealed
 	if s.changes.hints != nil {
-		list[0] = "SET LOCAL shardproxy.telling = '0'"
+		if reporting = globalindex.Hints; s.changes.keysFirst {
+			reporting = globalindex.KeysFirst
+		}
 	}
+	list := []string{reporting.SQL()}
 	if sql := s.triggers.setAwaited("DEFERRED"); sql != "" {
 		list = append(list, sql)
 	}

@@ -22,7 +22,7 @@ var hintsQuery = &backend.Statement{Name: backend.StatementPrefix + "hints", SQL
 func (s *Settler) takesHints(t *router.Template) bool {
 	return s.changes.reports && s.entriesGoFirst() && len(s.cluster.Snapshot().Moving()) == 0 && !s.params.Foreign && s.tx.Own == nil &&
 		s.params.Modes().Isolation == parameters.ReadCommitted && !s.branches.HasEntries() && !s.cluster.Entries.IsBehind() &&
-		!s.cluster.Entries.IsFilling() && t.Habits().Strays.Load() == 0 && t.Habits().Hints.Draw()
+		!s.cluster.Entries.IsFilling() && t.Habits().Hints.Draw()
 }
 
 // takeHints marks the changes of a report without seals. Only an entry of a table that the statement writes is added unconfirmed.
@@ -34,6 +34,10 @@ func (s *Settler) takeHints(report *globalindex.Report) error {
 	}
 	for i := range report.Changes {
 		e := &report.Changes[i]
+		if event, _ := globalindex.CutKeyEvent(e.Entries); event == globalindex.KeyWanted && s.changes.keysFirst {
+			e.Hinted = true
+			continue
+		}
 		if strings.HasPrefix(e.Entries, "shardproxy:") {
 			return wire.Errorf(wire.CodeInsufficientPrivilege, "permission denied: only the triggers of shardproxy tell changes of unique values and keys")
 		}

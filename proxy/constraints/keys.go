@@ -28,6 +28,8 @@ type wantedKey struct {
 	old   bool             // the child is older than its foreign key
 	since int              // transaction.Block.Sequence when it became a part of openWork.wanted
 	moved bool             // the parent has left its shard, and its counterpart with it
+
+	hinted bool // the child's shard has the key, or a client has made the report up: see takesKeysFirst
 }
 
 // mayBeOrphan reports whether r is the key's foreign key, and has allowed rows without a parent.
@@ -94,7 +96,7 @@ func (s *Settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[
 			of.gone.has, of.changed.has = make(map[string]bool), make(map[string]bool)
 			events[keys] = of
 		}
-		if event == globalindex.KeyWanted {
+		if event == globalindex.KeyWanted && !e.Hinted {
 			if b := s.branches.On(e.From); !slices.Contains(s.changes.wanting, b) {
 				s.changes.wanting = append(s.changes.wanting, b)
 			}
@@ -102,7 +104,7 @@ func (s *Settler) sortKeyEvents(reported []globalindex.EntryChange) (events map[
 		change := &of.gone
 		switch {
 		case event == globalindex.KeyWanted, event == globalindex.KeyGone && s.changes.moves:
-			w := wantedKey{Counterpart: c, keys: keys, from: e.From, moved: event == globalindex.KeyGone}
+			w := wantedKey{Counterpart: c, keys: keys, from: e.From, moved: event == globalindex.KeyGone, hinted: e.Hinted}
 			// The mover may bring the key with the copy of another row, before the foreign key is checked.
 			w.Known = w.Known || !s.changes.recounts && s.stmt.HasCopies(e.From)
 			if first(fmt.Sprint(e.From, e.Entries, string(e.Entry))) {
@@ -233,7 +235,9 @@ func (s *Settler) keyShards(ctx context.Context) ([]topology.ShardID, error) {
 
 // addKeys finds the parents with some keys, and gives the shards of their children these keys. last says that no reported change of keys follows.
 func (s *Settler) addKeys(ctx context.Context, keys string, wanted []wantedKey, last bool) error {
-	s.changes.keysAdded = true
+	if s.changes.keysAdded = true; s.changes.keysFirst {
+		return s.lockParentsOfKeys(ctx, keys, wanted)
+	}
 	found, err := s.lockParents(ctx, keys, wanted)
 	if err != nil {
 		return err
@@ -292,23 +296,32 @@ func (s *Settler) addKeys(ctx context.Context, keys string, wanted []wantedKey, 
 // notedMax is the most references of one statement that a shard notes as locked. The next statement of a bulk load has other parents.
 const notedMax = 8
 
+// referencesToNote returns the argument of globalindex.Caller.NoteLocked for keys whose parents are locked, or nil if their shard is to note nothing.
+func (s *Settler) referencesToNote(keys string, wanted []wantedKey) []byte {
+	if s.changes.commitFollows || len(wanted) > notedMax || s.branches.Schema.Current().Levels.Installed < 7 || !s.leadToChildren(keys, wanted, false) {
+		return nil
+	}
+	var references rowbuf.Buffer
+	for _, w := range wanted {
+		references.AppendText(w.Reference(s.params.Foreign))
+	}
+	return references.Arrays(1)[0]
+}
+
 // addKeysOn gives a shard keys that it has reported, and whose parents are locked. With checks, the same statement does the shard's part of checkKeys.
 func (s *Settler) addKeysOn(ctx context.Context, shard topology.ShardID, keys string, wanted []wantedKey, checks bool) error {
 	b, err := s.branches.Use(ctx, shard)
 	if err != nil {
 		return err
 	}
-	var none, list, references rowbuf.Buffer
+	var none, list rowbuf.Buffer
 	for _, w := range wanted {
 		list.AppendText(w.Key)
 	}
 	caller := s.branches.Caller()
 	call := caller.ChangeKeys(keys, none.Arrays(1)[0], list.Arrays(1)[0], false)
-	if !s.changes.commitFollows && len(wanted) <= notedMax && s.branches.Schema.Current().Levels.Installed >= 7 && s.leadToChildren(keys, wanted) {
-		for _, w := range wanted {
-			references.AppendText(w.Reference(caller.Foreign))
-		}
-		call = caller.NoteLocked(call, references.Arrays(1)[0])
+	if references := s.referencesToNote(keys, wanted); references != nil {
+		call = caller.NoteLocked(call, references)
 	}
 	if checks {
 		call = call.ThenCheckKeys()

@@ -102,6 +102,9 @@ func (s *Settler) settleReported(ctx context.Context, reported []globalindex.Ent
 	if err == nil {
 		err = s.writeEntries(ctx, reported, reword)
 	}
+	if err == nil {
+		err = s.finishKeysFirst(ctx)
+	}
 	return err
 }
 

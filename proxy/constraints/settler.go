@@ -61,7 +61,7 @@ func New(
 func (s *Settler) Atomically(ctx context.Context, watch *locate.RowWatch, statement func() (string, error)) (string, error) {
 	f := func() (string, error) {
 		s.triggers.fired, s.changes.met = firing.Log{}, rowConflicts{} // of an earlier attempt
-		if len(s.changes.conflicts) > 0 || s.stmt.Attempt.Reserves || s.meetsCopies() {
+		if s.mayRunAgain() {
 			defer s.stmt.HoldAnswer()()
 		}
 		given := s.out.Position()
@@ -125,10 +125,14 @@ func (s *Settler) FinishImplicit(ctx context.Context) error {
 	return s.tx.EndImplicit(ctx)
 }
 
-// undoably runs f, which is a whole statement. If that is an INSERT … ON CONFLICT which has to run again, or if a copy of a row was in its way, all shards
-// return to where they were.
+// mayRunAgain reports whether the current statement runs on an assumption that may turn out wrong.
+func (s *Settler) mayRunAgain() bool {
+	return len(s.changes.conflicts) > 0 || s.stmt.Attempt.Reserves || s.changes.keysFirst || s.meetsCopies()
+}
+
+// undoably runs f, which is a whole statement. If it has to run again, all shards return to where they were.
 func (s *Settler) undoably(f func() (string, error)) (string, error) {
-	if s.stmt.Attempt.OnlyStatement || s.stmt.Attempt.Savepoints > 0 || len(s.changes.conflicts) == 0 && !s.stmt.Attempt.Reserves && !s.meetsCopies() {
+	if s.stmt.Attempt.OnlyStatement || s.stmt.Attempt.Savepoints > 0 || !s.mayRunAgain() {
 		return f()
 	}
 	return s.tx.Savepointed(false, f)

@@ -29,6 +29,7 @@ type changes struct {
 
 	commitFollows bool // it is the only statement, and the client has asked for the commit already: see commitsAtOnce
 	trusts        bool // it runs on a remembered shard: see Settler.trusting
+	keysFirst     bool // its new row gets its keys before the parents are locked: see Settler.takesKeysFirst
 	upserts       bool // it is undone if another shard has one of its values: see Settler.TryUpsert
 
 	hints    *router.Template       // the statement, while its shard may report by hints: see Settler.takesHints
@@ -38,7 +39,8 @@ type changes struct {
 	orphan    error        // a row has no parent, though its foreign key may find the key: see orphanError
 	keysAdded bool         // shards have got keys for which foreign keys wait: see checkKeys
 
-	wanting []*branch.Branch // have reported missing keys, and have not checked their foreign keys since
+	wanting      []*branch.Branch    // have reported missing keys, and have not checked their foreign keys since
+	counterparts []earlyCounterparts // are on their way: see finishKeysFirst
 }
 
 // triggers is the state of a statement whose triggers leave deferred statements.
@@ -56,7 +58,7 @@ type openWork struct {
 	relocated  bool        // it has moved rows to other shards
 	wanted     []wantedKey // keys to which rows refer, and that no row had yet: see FindLateParents
 	hiddenKeys []string    // tables of entries that it has written, and whose values its errors must not show
-	trusted    int         // how many statements have run with changes.trusts; trustedMax: no further one may
+	trusted    int         // how many statements have run behind a savepoint for their keys; trustedMax: no further one may
 }
 
 // ForgetStatement comes before each attempt of a statement.

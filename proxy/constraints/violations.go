@@ -21,6 +21,9 @@ func (s *Settler) InspectError(b *branch.Branch, e *wire.Error, ownText bool) er
 		s.stmt.RetractAnswer()
 		return ErrKeyMissed
 	}
+	if s.changes.keysFirst && e.Code == wire.CodeForeignKeyViolation && s.wantsKey(e) { // its trigger is missing, or may not add keys
+		return s.takeKeysLast()
+	}
 	if unreported && !s.mustReport { // the round runs again
 		s.mustReport = true
 		s.round.WantRerun(e.Code)

@@ -63,13 +63,18 @@ func newTable(schema *topology.Schema, x globalindex.Index) *Table {
 	find := "SELECT shardproxy_place, concat(shardproxy_key), shardproxy_key IS NULL FROM " + name + " WHERE shardproxy_place = "
 	t := &Table{
 		Index: x, Name: x.Entries(), renew: named(globalindex.RenewSQL(x.Entries())), findOne: named(find + "$1"), findMany: named(find + "ANY ($1)"),
-		add: named(transaction.MeetBarrier + "INSERT INTO " + name + " SELECT * FROM CAST($1::text AS " + name + ") WHERE " + transaction.NoBarrier +
-			" ON CONFLICT DO NOTHING"),
+		add: addTo(name),
 	}
 	if finder := schema.Finder(x.Table); finder != nil {
 		t.Parent = finder.Name
 	}
 	return t
+}
+
+// addTo returns the statement that adds a row to a table, unless the row conflicts with another one or a restore point is being set.
+func addTo(table string) *backend.Statement {
+	return named(transaction.MeetBarrier + "INSERT INTO " + table + " SELECT * FROM CAST($1::text AS " + table + ") WHERE " + transaction.NoBarrier +
+		" ON CONFLICT DO NOTHING")
 }
 
 // named names a statement by its text, so that backends keep it when the schema changes.
@@ -87,7 +92,17 @@ func (t *Table) Renew(secret fence.Secret, entry string) *backend.Step {
 	return &backend.Step{Statement: t.renew, Args: globalindex.RenewArguments(secret, t.Name, entry)}
 }
 
-// HasWritten reports whether a step of Add or Renew has written its entry.
+// AddCounterpart is Table.Add for a counterpart of a table of keys: see globalindex.LockedParent.
+func AddCounterpart(keys, counterpart string) *backend.Step {
+	return &backend.Step{Statement: addTo(globalindex.Function(keys + topology.HereSuffix)), Args: []string{counterpart}}
+}
+
+// FindCounterparts is globalindex.Caller.Find for a table of counterparts, as a step that gives up to so many rows. places is an array.
+func FindCounterparts(here *topology.Table, places string, most int) *backend.Step {
+	return &backend.Step{Statement: named(globalindex.CounterpartsSQL(here, most)), Args: []string{places}}
+}
+
+// HasWritten reports whether a step that adds or renews a row has written it.
 func HasWritten(step *backend.Step) bool { return strings.HasSuffix(step.Tag, " 1") }
 
 // Find is globalindex.Caller.Find as a step.

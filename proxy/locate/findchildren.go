@@ -9,6 +9,7 @@ import (
 
 	"shardproxy/proxy/backend"
 	"shardproxy/proxy/branch"
+	"shardproxy/proxy/entries"
 	"shardproxy/proxy/execute"
 	"shardproxy/proxy/lane"
 	"shardproxy/router"
@@ -72,12 +73,8 @@ func (s *childSearch) tryRemembered(ctx context.Context, locator *topology.Locat
 		return false, nil
 	}
 	s.stmt.Entries.Known[wanted[0]] = []topology.KeyHash{}
-	err = s.branches.OnPrimary(ctx, shard, func(b *branch.Branch, receive func() error) error {
-		present, certain, err := s.readCounterparts(b, receive, wanted[0].Finder, []string{strconv.FormatInt(parent.Place, 10)})
-		found = certain && present > 0 && !s.stmt.HasCopies(shard) // the wait for a backend may have been long
-		return err
-	})
-	if !found {
+	present, certain, err := s.readCounterparts(ctx, s.askCounterparts(ctx, shard, wanted[0].Finder, []string{strconv.FormatInt(parent.Place, 10)}))
+	if found = certain && present > 0 && !s.stmt.HasCopies(shard); !found { // the wait for a backend may have been long
 		s.cluster.LookUpCache.Forget(parent.Entries.Name, parent.Place)
 	}
 	return found, err
@@ -109,16 +106,15 @@ func (s *childSearch) run(ctx context.Context, locator *topology.Locator, wanted
 			places[shard] = append(places[shard], strconv.FormatInt(wanted[i].Place, 10))
 		}
 	}
+	var asked []counterpartQuery
 	for _, shard := range slices.Sorted(maps.Keys(places)) {
-		certain := false
-		err := s.branches.OnPrimary(ctx, shard, func(b *branch.Branch, receive func() error) (err error) {
-			var present int
-			present, certain, err = s.readCounterparts(b, receive, wanted[0].Finder, places[shard])
-			if certain && present < len(places[shard]) && s.movable != nil {
-				err = s.askForRelocations(ctx, b, receive)
-			}
-			return err
-		})
+		asked = append(asked, s.askCounterparts(ctx, shard, wanted[0].Finder, places[shard]))
+	}
+	for _, q := range asked {
+		present, certain, err := s.readCounterparts(ctx, q)
+		if certain && present < len(places[q.shard]) && s.movable != nil {
+			err = s.branches.OnPrimary(ctx, q.shard, func(b *branch.Branch, receive func() error) error { return s.askForRelocations(ctx, b, receive) })
+		}
 		if err != nil || !certain {
 			return false, err
 		}
@@ -129,16 +125,56 @@ func (s *childSearch) run(ctx context.Context, locator *topology.Locator, wanted
 	return true, nil
 }
 
-// readCounterparts notes the shard keys of the children of some parents of one shard. It returns how many of the parents have counterparts.
-func (s *childSearch) readCounterparts(b *branch.Branch, receive func() error, finder router.Finder, places []string) (parents int, certain bool, _ error) {
-	if err := b.Call(s.branches.Caller().Find(finder.Entries.Name, []byte("{"+strings.Join(places, ",")+"}"))); err != nil {
+// counterpartQuery asks one shard for the counterparts of some parents.
+type counterpartQuery struct {
+	shard   topology.ShardID
+	finder  router.Finder
+	places  string
+	request *entries.Request // nil: the session has to ask on its own backend
+}
+
+// sharedCounterpartsMax bounds an answer on a shared connection, for whose end other sessions wait.
+const sharedCounterpartsMax = 1000
+
+// askCounterparts sends the query by a connection that sessions share, unless the session may have to see its own counterparts, or to wait for prepared ones.
+func (s *childSearch) askCounterparts(ctx context.Context, shard topology.ShardID, finder router.Finder, places []string) counterpartQuery {
+	q := counterpartQuery{shard: shard, finder: finder, places: "{" + strings.Join(places, ",") + "}"}
+	if b := s.branches.On(shard); (b == nil || !b.Wrote) && !s.branches.HoldsLocks() && s.mayShare() && s.branches.MayShare(shard, false) &&
+		len(places) <= sharedPlacesMax {
+		q.request = s.branches.SendShared(ctx, shard, false, entries.FindCounterparts(finder.Entries, q.places, sharedCounterpartsMax))
+	}
+	return q
+}
+
+// rowsOf returns the answer to a query.
+func (s *childSearch) rowsOf(ctx context.Context, q counterpartQuery) (rows [][]string, err error) {
+	if q.request != nil {
+		answered, err := s.branches.AwaitShared(ctx, q.shard, q.request)
+		if err != nil {
+			return nil, err
+		} else if answered && len(q.request.Steps[0].Rows) < sharedCounterpartsMax {
+			return q.request.Steps[0].Rows, nil
+		}
+	}
+	err = s.branches.OnPrimary(ctx, q.shard, func(b *branch.Branch, receive func() error) error {
+		if err := b.Call(s.branches.Caller().Find(q.finder.Entries.Name, []byte(q.places))); err != nil {
+			return err
+		}
+		err := receive()
+		rows = b.Rows
+		return err
+	})
+	return rows, err
+}
+
+// readCounterparts notes the shard keys of the children that a query finds. It returns how many of the parents have counterparts.
+func (s *childSearch) readCounterparts(ctx context.Context, q counterpartQuery) (parents int, certain bool, _ error) {
+	rows, err := s.rowsOf(ctx, q)
+	if err != nil {
 		return 0, false, err
 	}
-	if err := receive(); err != nil {
-		return 0, false, err
-	}
-	known, present := s.stmt.Entries.Known, make(map[string]bool)
-	for _, row := range b.Rows {
+	known, finder, present := s.stmt.Entries.Known, q.finder, make(map[string]bool)
+	for _, row := range rows {
 		tagged := func(r topology.Referrer) bool { return int64(r.Tag) == backend.ParseInt(row[1]) }
 		if !slices.ContainsFunc(s.referrers, tagged) {
 			return 0, false, nil

@@ -22,7 +22,7 @@ type sharedLookUp struct {
 
 // findShared reads sorted entries on all their shards at the same time. It returns those that the session has to read on its own backends.
 func (s *Locator) findShared(ctx context.Context, wanted []router.Entry) (left []router.Entry, err error) {
-	if s.stmt.Snap.AnyHeld() || s.stmt.History.Retries.Followed.Unsettled != 0 {
+	if !s.mayShare() {
 		return wanted, nil
 	}
 	var sent []sharedLookUp
@@ -59,6 +59,11 @@ func (s *Locator) findShared(ctx context.Context, wanted []router.Entry) (left [
 		}
 	}
 	return left, nil
+}
+
+// mayShare reports whether a look-up has to wait neither for a hold nor for the prepared entries of a relocation.
+func (s *Locator) mayShare() bool {
+	return !s.stmt.Snap.AnyHeld() && s.stmt.History.Retries.Followed.Unsettled == 0
 }
 
 func (s *Locator) sendLookUp(ctx context.Context, l sharedLookUp) sharedLookUp {

@@ -56,7 +56,8 @@ func (s *runner) runDrawn(ctx context.Context, t *router.Template, sql string) e
 func (s *runner) withNumbers(ctx context.Context, run func() error) error {
 	for {
 		err := run()
-		if err == nil || !attempt.LooksUp(err) && !attempt.IsUndone(err) && err != attempt.ErrPlanAgain && s.stmt.Entries.Met == nil && !s.stmt.Entries.ByRow {
+		missed := s.stmt.Entries.Met != nil || s.stmt.Entries.ByRow || s.stmt.History.Retries.KeysLast
+		if err == nil || !attempt.LooksUp(err) && !attempt.IsUndone(err) && err != attempt.ErrPlanAgain && !missed {
 			return err
 		}
 		if again, err := s.locate.Retry(ctx, err); !again {

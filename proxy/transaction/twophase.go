@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/bits"
 	"slices"
 	"strings"
 
@@ -181,7 +180,7 @@ func (t *TwoPhase) countOn(shard string) string {
 	if shard == other.Shard() {
 		other = t.Rows[0]
 	}
-	return fence.CountCrossing(bits.TrailingZeros32(uint32(GroupOf(other.Shard()))))
+	return fence.CountCrossing(GroupOf(other.Shard()).First())
 }
 
 // markerSQL returns SQL that writes a part's marker, before its last statement. It is "" unless Streamed is set.

@@ -28,13 +28,16 @@ func GroupOf(shard string) Groups {
 	return 1 << (h.Sum32() % 32)
 }
 
+// First returns the number of the first group.
+func (g Groups) First() int { return bits.TrailingZeros32(uint32(g)) }
+
 // Array returns the numbers of the groups as the text of a PostgreSQL array.
 func (g Groups) Array() string { return "{" + strings.Join(g.numbers(), ",") + "}" }
 
 func (g Groups) numbers() []string {
 	numbers := make([]string, 0, bits.OnesCount32(uint32(g)))
 	for ; g != 0; g &= g - 1 {
-		numbers = append(numbers, strconv.Itoa(bits.TrailingZeros32(uint32(g))))
+		numbers = append(numbers, strconv.Itoa(g.First()))
 	}
 	return numbers
 }

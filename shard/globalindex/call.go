@@ -80,23 +80,34 @@ func (c Caller) FindKeys(keys string, wanted []byte) Call {
 	if c.Secret != nil {
 		arguments, params = arguments+", $2::pg_catalog.bytea", append(params, c.Secret.Prove("find "+keys, c.joined(wanted), nil))
 	}
-	return Call{"SELECT " + c.keyText() + " FROM " + Function(keys+topology.HereSuffix) + "(" + arguments + ") AS f(k)", params}
+	return Call{"SELECT " + c.text("k") + " FROM " + Function(keys+topology.HereSuffix) + "(" + arguments + ") AS f(k)", params}
 }
 
 // AddCounterparts is FindKeys for a table of keys with counterparts. children has Counterpart.Children for each key.
 func (c Caller) AddCounterparts(keys string, wanted, children []byte) Call {
 	here := keys + topology.HereSuffix
 	return Call{
-		"SELECT " + c.keyText() + " FROM " + Function(here) + "(" + c.twoLists() + ", $3::pg_catalog.bytea) AS f(k)", c.provenChange(here, wanted, children),
+		"SELECT " + c.text("k") + " FROM " + Function(here) + "(" + c.twoLists() + ", $3::pg_catalog.bytea) AS f(k)", c.provenChange(here, wanted, children),
 	}
 }
 
-// keyText is the SQL of a key k in the form of ReadReport.
-func (c Caller) keyText() string {
-	if c.Foreign {
-		return "pg_catalog.encode(pg_catalog.convert_to(k, pg_catalog.getdatabaseencoding()), 'hex')"
+// LockParents is AddCounterparts for counterparts that the caller adds. Unless it waits, it passes over parents that others have locked.
+// ParseLockedParent reads its rows. Only shards of level 7 have the function.
+func (c Caller) LockParents(keys string, wanted, children []byte, waits bool) Call {
+	here := keys + topology.HereSuffix
+	return Call{
+		"SELECT " + c.text("k") + ", " + c.text("lacks") + ", since, oldest, " + xidSQL + ", shardproxy_index.server_history() FROM " + Function(here) +
+			"(" + c.twoLists() + ", $3::pg_catalog.bytea, " + strconv.FormatBool(waits) + ") AS f(k, lacks, since, oldest)",
+		c.provenChange(here, wanted, children),
 	}
-	return "k"
+}
+
+// text is the SQL of a column in the form of ReadReport.
+func (c Caller) text(column string) string {
+	if c.Foreign {
+		return "pg_catalog.encode(pg_catalog.convert_to(" + column + ", pg_catalog.getdatabaseencoding()), 'hex')"
+	}
+	return column
 }
 
 // Find returns the call that reads the entries with some places. The place of an entry is the hash of its values.

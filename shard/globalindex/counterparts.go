@@ -76,11 +76,39 @@ const AllExisted = ""
 // Reference returns the counterpart as Caller.NoteLocked takes it.
 func (c *Counterpart) Reference(foreign bool) []byte { return append(c.Children(foreign), c.Key...) }
 
-// NoteLocked extends a call that adds keys. Until the transaction ends, the shard need not report these references again. references is an array of
-// Counterpart.Reference. Only shards of level 7 have the function.
+// NoteLocked extends a call that adds keys; an empty call then gives no row. Until the transaction ends, the shard need not report these references again.
+// references is an array of Counterpart.Reference. Only shards of level 7 have the function.
 func (c Caller) NoteLocked(call Call, references []byte) Call {
-	list := readEntries(fmt.Sprint("$", len(call.Params)+1), c.Foreign)
-	return Call{call.SQL + ", shardproxy_index.note_locked(" + list + ")", append(call.Params, references)}
+	note := "shardproxy_index.note_locked(" + readEntries(fmt.Sprint("$", len(call.Params)+1), c.Foreign) + ")"
+	if call.SQL == "" {
+		return Call{"SELECT WHERE " + note + " IS NULL", [][]byte{references}}
+	}
+	return Call{call.SQL + ", " + note, append(call.Params, references)}
+}
+
+// LockedParent is a row of Caller.LockParents.
+type LockedParent struct {
+	Key   string // as Counterpart.Key
+	Lacks string // the counterpart as a row of its table, in the encoding of the database; "" if it exists
+
+	Since   uint64 // a transaction with whose end the parent was there
+	Oldest  uint64 // the oldest transaction that was running
+	Locker  uint64 // the transaction that has the lock
+	History string // see fence.HistorySQL
+}
+
+// ParseLockedParent reads a row of LockParents.
+func (c Caller) ParseLockedParent(row []string) LockedParent {
+	xid := func(text string) uint64 { return uint64(max(0, parseCount(text))) }
+	return LockedParent{Key: row[0], Lacks: decoded([]byte(row[1]), c.Foreign), Since: xid(row[2]), Oldest: xid(row[3]), Locker: xid(row[4]), History: row[5]}
+}
+
+// CounterpartsSQL is the query of Caller.Find for a table of counterparts, with at most so many rows. It needs the rights of the service user.
+func CounterpartsSQL(here *topology.Table, most int) string {
+	hash := topology.KeyTypeOf(here.Columns[0].Type).HashSQL(topology.Identifier(here.Columns[0].Name))
+	return fmt.Sprintf(`SELECT 0, 0, 0 FROM pg_prepared_xact() p WHERE p.prepared < clock_timestamp() - interval '100 ms'
+		AND p.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+		UNION ALL SELECT %s, shardproxy_tag, shardproxy_child FROM %s WHERE %[1]s = ANY ($1) LIMIT %[3]d`, hash, here.SQL(), most)
 }
 
 // NewTag returns a tag for a foreign key.

@@ -56,7 +56,9 @@ DECLARE
 	tail text;   -- and behind it
 	variables text; -- of the functions that add counterparts
 	lock_parent text; -- their statements that lock the parent with key k, and set shardproxy_found
-	counterpart text; -- their query for the counterpart
+	try_parent text;  -- the same, but they pass over a parent for which they would wait
+	counterpart text; -- their query for the counterpart, without SELECT
+	next_item text;   -- their statements that read item shardproxy_n of the lists
 	add_counterpart text;
 	for_list text;
 	kept_plans CONSTANT text := ' SET row_security = off SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off';
@@ -75,7 +77,7 @@ DECLARE
 	shardproxy_row record; -- of the parent. A variable of the type of its shard key might refuse NULL
 	shardproxy_parent regclass;
 	shardproxy_found boolean;$b$, name);
-	lock_parent := format($b$
+	SELECT max(sql) FILTER (WHERE waits), max(sql) FILTER (WHERE NOT waits) INTO lock_parent, try_parent FROM unnest(ARRAY[true, false]) waits, format($b$
 	IF shardproxy_parent IS NULL THEN
 		SELECT x.confrelid INTO shardproxy_parent FROM pg_constraint x WHERE x.conrelid = %1$L::regclass AND x.contype = 'f' AND x.conparentid = 0;
 	END IF;
@@ -85,10 +87,15 @@ DECLARE
 		EXECUTE %3$L || shardproxy_parent::text || ' p, (SELECT ($1).*) k ' || %4$L INTO shardproxy_row USING k;
 	END IF;
 	shardproxy_found := shardproxy_row.locked IS TRUE;$b$, here, c.confrelid::regclass,
-		format('SELECT true AS locked, p.%I AS key FROM %s ', key, only_), format('WHERE %s AND %s FOR KEY SHARE OF p', parent, owned));
-	counterpart := format('SELECT FROM %s p WHERE %s AND p.shardproxy_tag = shardproxy_by AND p.shardproxy_child = shardproxy_to', here, same);
+		format('SELECT true AS locked, p.%I AS key, p.xmin AS writer FROM %s ', key, only_),
+		format('WHERE %s AND %s FOR KEY SHARE OF p%s', parent, owned, CASE WHEN NOT waits THEN ' SKIP LOCKED' END)) sql;
+	next_item := format($b$
+		k := $1[shardproxy_n]::%s;
+		shardproxy_by := split_part($2[shardproxy_n], ',', 1)::int;
+		shardproxy_to := split_part($2[shardproxy_n], ',', 2)::bigint;$b$, name);
+	counterpart := format('FROM %s p WHERE %s AND p.shardproxy_tag = shardproxy_by AND p.shardproxy_child = shardproxy_to', here, same);
 	add_counterpart := format('INSERT INTO %s SELECT k.*, shardproxy_row.key, shardproxy_by, shardproxy_to
-		WHERE shardproxy_found AND NOT EXISTS (%s) ON CONFLICT DO NOTHING', here, counterpart);
+		WHERE shardproxy_found AND NOT EXISTS (SELECT %s) ON CONFLICT DO NOTHING', here, counterpart);
 
 	-- This one locks the parent with a key until the transaction ends, and adds a counterpart. It is false if the shard owns no such parent.
 	PERFORM shardproxy_index.define(here || '(text, integer, bigint) RETURNS boolean' || kept_plans || definer, format($b$%s
@@ -108,12 +115,9 @@ END $b$, variables, name, lock_parent, add_counterpart));
 	for_list := format($b$
 	shardproxy_all boolean := $1 <> '{}';
 BEGIN
-	FOR shardproxy_n IN 1 .. cardinality($1) LOOP
-		k := $1[shardproxy_n]::%s;
-		shardproxy_by := split_part($2[shardproxy_n], ',', 1)::int;
-		shardproxy_to := split_part($2[shardproxy_n], ',', 2)::bigint;
+	FOR shardproxy_n IN 1 .. cardinality($1) LOOP%s
 		IF $2[shardproxy_n] LIKE '%%,old' THEN
-			IF EXISTS (%s) THEN
+			IF EXISTS (SELECT %s) THEN
 				RETURN NEXT $1[shardproxy_n];
 				CONTINUE;
 			END IF;
@@ -127,11 +131,36 @@ BEGIN
 	IF shardproxy_all THEN
 		RETURN NEXT '';
 	END IF;
-END $b$, name, counterpart, lock_parent, add_counterpart);
+END $b$, next_item, counterpart, lock_parent, add_counterpart);
 	PERFORM shardproxy_index.define(here || '(text[], text[]) RETURNS SETOF text' || kept_plans || definer, variables || for_list);
-	PERFORM shardproxy_index.define(here || '(text[], text[], bytea) RETURNS SETOF text' || kept_plans || definer, variables || format($b$
-	shardproxy_done text := shardproxy.demand_proof($3, %L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));$b$,
-		'change ' || keys || '/here') || for_list);
+	variables := variables || format($b$
+	shardproxy_done text := shardproxy.demand_proof($3, %L, array_to_string($1, '', '?'), array_to_string($2, '', '?'));$b$, 'change ' || keys || '/here');
+	PERFORM shardproxy_index.define(here || '(text[], text[], bytea) RETURNS SETOF text' || kept_plans || definer, variables || for_list);
+
+	-- This one only locks the parents, and with $4 it waits for them. It gives each key that it has found, the counterpart if that is still to be added, a transaction
+	-- with whose end the parent was there, and the oldest transaction that runs now.
+	PERFORM shardproxy_index.define(here || '(text[], text[], bytea, boolean) RETURNS TABLE (shardproxy_of text, shardproxy_lacks text, shardproxy_since bigint, shardproxy_oldest xid8)'
+		|| kept_plans || definer, format($b$%s
+	shardproxy_added xid; -- by which the counterpart was added
+	shardproxy_next bigint;
+BEGIN
+	FOR shardproxy_n IN 1 .. cardinality($1) LOOP%s
+		IF $4 THEN%s
+		ELSE%s
+		END IF;
+		IF NOT shardproxy_found THEN
+			%s;
+			CONTINUE;
+		END IF;
+		SELECT p.xmin INTO shardproxy_added %s;
+		shardproxy_of := $1[shardproxy_n];
+		shardproxy_lacks := CASE WHEN NOT FOUND THEN ROW(k.*, shardproxy_row.key, shardproxy_by, shardproxy_to)::text END;
+		shardproxy_next := pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
+		shardproxy_since := shardproxy_next - greatest((shardproxy_next - shardproxy_row.writer::text::bigint) & 4294967295, (shardproxy_next - shardproxy_added::text::bigint) & 4294967295);
+		shardproxy_oldest := pg_snapshot_xmin(pg_current_snapshot());
+		RETURN NEXT;
+	END LOOP;
+END $b$, variables, next_item, lock_parent, try_parent, add_counterpart, counterpart));
 
 	-- This one gives the shard a key. The lock keeps an upgrade from removing it as unused.
 	PERFORM shardproxy_index.define(name || '(text) RETURNS void' || definer, format($b$
@@ -272,6 +301,10 @@ BEGIN
 	ELSIF shardproxy_ours THEN
 		IF %5$s(shardproxy_value, %6$s, %7$s) THEN
 			shardproxy_done := %4$s(shardproxy_value);
+			RETURN NULL;
+		ELSIF current_setting('shardproxy.telling', true) = 'keys' THEN -- the proxy undoes the statement unless it gets the parent at once
+			shardproxy_done := %4$s(shardproxy_value);
+			shardproxy_done := set_config('shardproxy.told_0', concat(current_setting('shardproxy.told_0', true), '+"', replace(%9$L, '"', '""'), '"', ROW(%6$s, %7$s, true, %1$s)), true);
 			RETURN NULL;
 		END IF;
 		PERFORM FROM %4$s p WHERE %8$s;

@@ -360,7 +360,9 @@ DECLARE
 	name text;
 	waiting text := nullif(current_setting('shardproxy.waiting', true), '');
 BEGIN
-	IF pg_partition_root(TG_RELID) IS NOT NULL THEN
+	IF current_setting('shardproxy.telling') = 'keys' THEN -- the trigger of arm_referrer adds them before they are checked
+		RETURN NULL;
+	ELSIF pg_partition_root(TG_RELID) IS NOT NULL THEN
 		tables := ARRAY(SELECT relid FROM pg_partition_tree(TG_RELID));
 	END IF;
 	FOR name IN SELECT format('%s.%I', c.connamespace::regnamespace, c.conname) FROM pg_constraint c

@@ -18,16 +18,25 @@ const reportedSQL = "SELECT told, more FROM shardproxy_index.told()"
 // Report returns the query that fetches a shard's report. ParseReport reads its row. With Foreign the text comes in hexadecimal digits.
 // With checksKeys the query also does the work of CheckKeys(false).
 func (c Caller) Report(checksKeys bool) string {
-	text, check := "told", ""
-	if c.Foreign {
-		text = "pg_catalog.encode(pg_catalog.convert_to(told, pg_catalog.getdatabaseencoding()), 'hex')"
-	}
+	check := ""
 	if checksKeys {
 		check = ", shardproxy_index.check_keys(false)"
 	}
-	return "SELECT " + text + ", more, " + xidSQL + ", CASE WHEN " + xidSQL + " IS NOT NULL THEN shardproxy_index.server_history() END" + check +
+	return "SELECT " + c.text("told") + ", more, " + xidSQL + ", CASE WHEN " + xidSQL + " IS NOT NULL THEN shardproxy_index.server_history() END" + check +
 		" FROM shardproxy_index.told()"
 }
+
+// Reporting is the value of the setting by which a shard reports the changes of a statement.
+type Reporting string
+
+const (
+	Sealed    Reporting = "1"
+	Hints     Reporting = "0"    // the report begins at its part 0: see HintsSQL
+	KeysFirst Reporting = "keys" // the same, and a new row gets its keys at once. The hints name those whose parents are not on the shard
+)
+
+// SQL returns the statement that turns the report on.
+func (r Reporting) SQL() string { return "SET LOCAL shardproxy.telling = '" + string(r) + "'" }
 
 // HintsSQL is Caller.Report for a report that has begun at its part 0. It gives only that part, and runs no PL/pgSQL unless foreign keys wait.
 // The part has no seals, and a client can make it up: see EntryChange.Hinted.
@@ -37,7 +46,7 @@ const HintsSQL = `SELECT pg_catalog.current_setting('shardproxy.told_0', true), 
 	CASE WHEN pg_catalog.current_setting('shardproxy.waiting', true) OPERATOR(pg_catalog.<>) '' THEN shardproxy_index.check_keys(false) END`
 
 const (
-	beyondHints = "pg_catalog.current_setting('shardproxy.telling') OPERATOR(pg_catalog.<>) '0'"
+	beyondHints = "pg_catalog.current_setting('shardproxy.telling') OPERATOR(pg_catalog.<>) ALL ('{0,keys}'::pg_catalog.text[])"
 	xidSQL      = "pg_catalog.pg_current_xact_id_if_assigned()"
 )
 

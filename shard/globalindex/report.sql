@@ -8,7 +8,7 @@
 CREATE OR REPLACE FUNCTION shardproxy_index.tell(entries text, gone boolean, list text[]) RETURNS void LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	most CONSTANT int := 20000; -- entries that are added together
-	part text := current_setting('shardproxy.telling', true);
+	part text := replace(current_setting('shardproxy.telling', true), 'keys', '0');
 	head text := concat(CASE WHEN gone THEN '-' ELSE '+' END, '"', replace(entries, '"', '""'), '"');
 	have text;
 	added text;

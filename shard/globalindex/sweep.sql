@@ -21,7 +21,7 @@ BEGIN
 	FOREACH one IN ARRAY locks LOOP
 		done := pg_advisory_xact_lock_shared(one);
 	END LOOP;
-	IF current_setting('shardproxy.telling', true) = '0' THEN
+	IF current_setting('shardproxy.telling', true) IN ('0', 'keys') THEN
 		done := set_config('shardproxy.told_0', concat(current_setting('shardproxy.told_0', true), CASE WHEN gone THEN '-"' ELSE '+"' END,
 			replace(entries, '"', '""'), '"', array_to_string(list, '')), true);
 	ELSE
