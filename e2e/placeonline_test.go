@@ -31,7 +31,7 @@ var placedSchema = []string{
 		code text UNIQUE, note text) WITH (fillfactor = 90)`,
 	"CREATE INDEX tracks_project ON tracks (project) WHERE n >= 0",
 	`INSERT INTO tracks (project, owner, code, note) SELECT 19 + i % 2, nullif(i % 10, 0), 'c' || i, E'a\tb\\c\n' FROM generate_series(1, 2500) i`,
-	"CREATE TABLE plays (track bigint NOT NULL REFERENCES tracks ON DELETE CASCADE, day date, PRIMARY KEY (track, day))",
+	"CREATE TABLE plays (track bigint NOT NULL REFERENCES tracks, day date, PRIMARY KEY (track, day))",
 	"CREATE TABLE likes (user_id int REFERENCES users, track bigint REFERENCES tracks ON DELETE CASCADE, PRIMARY KEY (user_id, track))",
 	"INSERT INTO likes SELECT i % 10, 5 + i FROM generate_series(1, 50) i",
 	"CREATE VIEW quiet WITH (security_barrier) AS SELECT id, note FROM tracks WHERE project >= 19",
@@ -180,7 +180,7 @@ func writeTracks(ctx context.Context, dsn string, writer int, over *atomic.Bool)
 		case kind == 1:
 			id := ids[random.IntN(len(ids))]
 			delete(want, id)
-			sql = fmt.Sprintf("DELETE FROM tracks WHERE id = %d", id)
+			sql = fmt.Sprintf("DELETE FROM plays WHERE track = %d; DELETE FROM tracks WHERE id = %[1]d", id)
 		case kind == 2: // two rows exchange their unique values
 			a, b := ids[0], ids[1+random.IntN(len(ids)-1)]
 			x, y := want[a], want[b]

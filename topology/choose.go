@@ -244,7 +244,7 @@ func (c *Chooser) linkOf(t *Table, column Column) link {
 	if key := c.schema.ColocationKey(t, column.Name); key != nil {
 		parent := c.schema.KeyParent(key)
 		together := key.To[0] == parent.KeyColumn() && parent.Colocation == nil
-		l.child = (!together || !t.Kind.ByKey()) && !slices.Contains(c.schema.Children(t), parent)
+		l.child = (!together || !t.Kind.ByKey() && key.Cascades) && !slices.Contains(c.schema.Children(t), parent)
 	}
 	return l
 }

@@ -92,6 +92,10 @@ func TestChoose(t *testing.T) {
 		},
 		{"a child table needs CASCADE", `boards: id user_id!; cards: id board_id!>boards; pins: id board_id!>boards+cascade`, "user_id,board_id,^board_id"},
 		{
+			"or its parent in the primary key", `user: id; boards: id user_id!; tags: board_id!>boards+primary; settings: boss!>user+primary`,
+			"id,user_id,^board_id,boss",
+		},
+		{
 			"names without foreign keys",
 			`user: id; repository: id owner_id; issue: id repo_id poster_id; issue_label: id label_id issue_id; label: id repo_id; Post: id authorId!`,
 			"id,owner_id,repo_id,issue_id,repo_id,authorId",

@@ -79,7 +79,7 @@ func (p *placer) host(tables map[TableName]*Table) {
 // For that, each row of t must refer to a row of parent and be deleted with it, and PostgreSQL must check that at once.
 // No rule or placement comment may say that t is a reference table.
 func (s *Schema) MayColocate(t, parent *Table, f *ForeignKey) bool {
-	return s.couldLive(t, parent, f) && s.Undecided(t)
+	return f.Cascades && s.couldLive(t, parent, f) && s.Undecided(t)
 }
 
 // Undecided reports whether t is a reference table only for lack of a shard key: nobody has asked for that.
@@ -103,20 +103,22 @@ func (s *Schema) Children(t *Table) []*Table {
 	return list[1:]
 }
 
-// ColocationColumn returns the column of the first foreign key by which the rows of t can be co-located with others, "" if there is none.
+// ColocationColumn returns the column of the first foreign key with ON DELETE CASCADE by which the rows of t can be co-located with others, or "".
 func (s *Schema) ColocationColumn(t *Table) string {
 	for _, f := range t.ForeignKeys {
-		if s.ColocationKey(t, f.Columns[0]) != nil {
+		if key := s.ColocationKey(t, f.Columns[0]); key != nil && key.Cascades {
 			return f.Columns[0]
 		}
 	}
 	return ""
 }
 
-// couldLive is MayColocate without regard to the rules and the placement comment of t.
+// couldLive is MayColocate without regard to the rules and the placement comment of t. It also accepts a foreign key without an action, if that is a part
+// of the primary key: such a row has no identity without its parent.
 func (s *Schema) couldLive(t, parent *Table, f *ForeignKey) bool {
 	if !t.Kind.Replicated() || t.Schema == IndexSchema || t.InParts() || parent == nil || parent.InParts() ||
-		!parent.Kind.ByKey() || parent.Problem != "" || parent.Schema == IndexSchema || !f.Cascades || f.Deferrable || len(f.Columns) != 1 {
+		!parent.Kind.ByKey() || parent.Problem != "" || parent.Schema == IndexSchema || f.Deferrable || len(f.Columns) != 1 ||
+		!f.Cascades && (f.Resets || !slices.Contains(t.Primary, f.Columns[0])) {
 		return false
 	}
 	from, to := columnIndex(t.Columns, f.Columns[0]), columnIndex(parent.Columns, f.To[0])

@@ -118,7 +118,10 @@ func (p *Plan) explain(t *topology.Table) (place, why string) {
 	switch {
 	case t.Settled:
 		f := &t.ForeignKeys[slices.IndexFunc(t.ForeignKeys, func(f topology.ForeignKey) bool { return f.Colocation })]
-		return "with " + Short(p.Schema.ParentOf(f).TableName) + ", by " + t.KeyColumn(), "that column is NOT NULL and ON DELETE CASCADE"
+		if why = "that column is NOT NULL and ON DELETE CASCADE"; !f.Cascades {
+			why = "that column is a part of the primary key"
+		}
+		return "with " + Short(p.Schema.ParentOf(f).TableName) + ", by " + t.KeyColumn(), why
 	case t.Kind.OnFirstShard():
 		return "on the first shard", cmp.Or(why, "a rule says so")
 	case t.Kind.ByKey():

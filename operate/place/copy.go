@@ -147,7 +147,7 @@ func (r *run) readLogs(ctx context.Context) (changed int, more bool, err error) 
 func (r *run) copyChanged(ctx context.Context) error {
 	for _, p := range r.pairs {
 		for keys := range slices.Chunk(slices.Sorted(maps.Keys(p.changed)), batchKeys) {
-			if err := r.conn.exec(ctx, "DELETE FROM "+own(p.Name)+" WHERE "+among("", p.Key, keys)); err != nil {
+			if err := r.conn.exec(ctx, r.deleteSQL(p, among("", p.Key, keys), true)...); err != nil {
 				return err
 			}
 			if err := r.noteChildren(ctx, p, keys); err != nil {
@@ -170,6 +170,21 @@ func (r *run) copyChanged(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// deleteSQL returns the statements that delete the child rows of some rows of a new table, as far as no foreign key does. With themselves, these rows follow.
+func (r *run) deleteSQL(p *pair, where string, themselves bool) (statements []string) {
+	rows := " FROM " + own(p.Name) + " WHERE " + where
+	for _, child := range r.pairs {
+		if f := child.home; f != nil && f.Parent == p.name {
+			refers := names("", f.Columns) + " IN (SELECT " + names("", f.To) + rows + ")"
+			statements = append(statements, r.deleteSQL(child, refers, !strings.Contains(f.Definition, " ON DELETE CASCADE"))...)
+		}
+	}
+	if themselves {
+		statements = append(statements, "DELETE"+rows)
+	}
+	return statements
 }
 
 // noteChildren records the child rows of some parent rows as changed: they have just been deleted from the new tables with their parents.

@@ -206,7 +206,7 @@ func (r *run) read(ctx context.Context, cluster *Cluster) (pairs []*pair, err er
 		}
 		at := slices.IndexFunc(t.ForeignKeys, func(f foreignKey) bool {
 			if i == 0 {
-				return f.Child == name && slices.Equal(f.Columns, []string{r.To.Parent}) && strings.Contains(f.Definition, " ON DELETE CASCADE")
+				return f.Child == name && slices.Equal(f.Columns, []string{r.To.Parent}) && !strings.Contains(f.Definition, " ON DELETE SET ")
 			}
 			return f.Child == name && f.Name == g.ForeignKey
 		})
@@ -214,7 +214,7 @@ func (r *run) read(ctx context.Context, cluster *Cluster) (pairs []*pair, err er
 		case at >= 0 && r.To.Kind().ByKey():
 			p.home = &t.ForeignKeys[at]
 		case i == 0 && r.To.Parent != "":
-			return nil, &Unfit{"column " + r.To.Parent + " is no foreign key with ON DELETE CASCADE"}
+			return nil, &Unfit{"column " + r.To.Parent + " is no foreign key that keeps its value"}
 		}
 	}
 	return pairs, r.conn.exec(ctx, "SET search_path = "+topology.PlaceSchema+", "+topology.Identifier(r.Table.Schema))

@@ -3,6 +3,7 @@ package mover
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"shardproxy/topology"
@@ -35,9 +36,13 @@ func homesTables() []Table {
 
 // TestHomesMove moves hosts and children (parents.go) while both change at random: their values, the hosts of the children, and the shard keys of the hosts.
 func TestHomesMove(t *testing.T) {
-	for _, role := range []string{plainRole, replicaRole} {
-		t.Run(role, func(t *testing.T) {
-			w := newWorld(t, role, homesSchema, homesTables()...)
+	for _, test := range []struct{ role, action string }{{plainRole, "CASCADE"}, {plainRole, "RESTRICT"}, {replicaRole, "CASCADE"}} {
+		t.Run(test.role+" "+test.action, func(t *testing.T) {
+			w := newWorld(t, test.role, strings.Replace(homesSchema, "tracks ON DELETE CASCADE", "tracks ON DELETE "+test.action, 1), homesTables()...)
+			playsFirst := map[string]string{"RESTRICT": "DELETE FROM plays USING tracks t WHERE track_id = t.id AND %s;"}[test.action]
+			remove := func(table, column, condition string) string {
+				return strings.Replace(playsFirst, "%s", "t."+column+condition, 1) + "DELETE FROM " + table + " WHERE id" + condition + ";"
+			}
 			w.exec(Source, `INSERT INTO projects SELECT i, i % 20, 'p' || i FROM generate_series(1, 100) i;
 				INSERT INTO tracks SELECT i, 1 + i % 100, 't' || i FROM generate_series(1, 300) i;
 				INSERT INTO plays SELECT i, 1, i FROM generate_series(1, 300) i`)
@@ -65,8 +70,8 @@ func TestHomesMove(t *testing.T) {
 						fmt.Sprintf("UPDATE tracks SET title = title || 'y' WHERE id = %d;", n(300)),
 						fmt.Sprintf("UPDATE plays SET n = n + 1 WHERE track_id > %d;", n(300)),
 						fmt.Sprintf("UPDATE projects SET id = %d WHERE id = %d;", next, n(100)),
-						fmt.Sprintf("DELETE FROM projects WHERE id = %d;", n(100)),
-						fmt.Sprintf("DELETE FROM tracks WHERE id = %d;", n(300)),
+						remove("projects", "project_id", fmt.Sprint(" = ", n(100))),
+						remove("tracks", "id", fmt.Sprint(" = ", n(300))),
 					}[random.IntN(11)]
 				}
 				w.exec(Source, sql+"COMMIT")
@@ -79,8 +84,8 @@ func TestHomesMove(t *testing.T) {
 				}
 			}
 			// New projects get the ids of deleted ones, some outside of the ranges: the tracks of the old ones must go all the same.
-			w.exec(Source, `WITH gone AS (DELETE FROM projects WHERE id <= 40 RETURNING id, user_id) SELECT * INTO TEMPORARY gone FROM gone;
-				INSERT INTO projects SELECT id, user_id + 7 FROM gone; DROP TABLE gone`)
+			w.exec(Source, "SELECT id, user_id INTO TEMPORARY gone FROM projects WHERE id <= 40;"+remove("projects", "project_id", " <= 40")+
+				"INSERT INTO projects SELECT id, user_id + 7 FROM gone; DROP TABLE gone")
 			s.catchUp()
 			w.same()
 			if lost := w.one(Target, "SELECT count(*) FROM tracks WHERE project_id NOT IN (SELECT id FROM projects)"); lost != "0" {

@@ -133,7 +133,7 @@ func (p *Planner) changePlacement(change *PlacementChange) {
 		refuse("a foreign key would lead from other shards to a single table", "Give "+quoteName(p.tiedToSingle(change).Name)+" that place first.")
 	case change.To.Parent != "" && p.schema.ColocationKey(t, change.To.Parent) == nil:
 		refuse("column "+quoteName(change.To.Parent)+" does not say to which row of a sharded table they belong",
-			"It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE.")
+			"It must be NOT NULL, and by itself a foreign key that is ON DELETE CASCADE and not DEFERRABLE. In the primary key, it needs no action.")
 	case change.To.Parent != "" && slices.Contains(change.Children, p.schema.KeyParent(p.schema.ColocationKey(t, change.To.Parent))):
 		refuse("column "+quoteName(change.To.Parent)+" refers to rows that live with them", "Give that table another place first.")
 	default:
