@@ -135,10 +135,12 @@ func duplicated(e *wire.Error) {
 func (s *change) followWatches(part topology.Part) (statements []string) {
 	for name, t := range part.Now.Tables {
 		was := part.InForce.Tables[name]
-		if was != nil && !slices.Equal(was.Watches, globalindex.Watches(was)) && slices.Equal(globalindex.Watches(was), globalindex.Watches(t)) {
-			continue
+		if was != nil {
+			if wanted := globalindex.Watches(part.Now, was); !slices.Equal(was.Watches, wanted) && slices.Equal(wanted, globalindex.Watches(part.Now, t)) {
+				continue
+			}
 		}
-		if sql := globalindex.Watch(t); sql != "" {
+		if sql := globalindex.Watch(part.Now, t); sql != "" {
 			statements = append(statements, sql)
 		}
 	}

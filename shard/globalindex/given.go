@@ -39,8 +39,8 @@ func Drawn(schema *topology.Schema) (list []Index) {
 }
 
 // Watches gives the triggers that a table must have, like Table.Watches.
-func Watches(t *topology.Table) []string {
-	if len(t.Watches) == 0 && !t.InParts() {
+func Watches(schema *topology.Schema, t *topology.Table) []string {
+	if len(t.Watches) == 0 && !t.InParts() && schema.Levels.Installed >= 7 { // a proxy of level 6 would attach the table without them
 		return nil
 	}
 	return allWatches(t)
@@ -59,7 +59,7 @@ func allWatches(t *topology.Table) (names []string) {
 }
 
 // Watch is the SQL that gives a table the triggers of Watches, or "" if it has them. It does nothing on a shard that an earlier version has installed.
-func Watch(t *topology.Table) string { return watch(t, Watches(t)) }
+func Watch(schema *topology.Schema, t *topology.Table) string { return watch(t, Watches(schema, t)) }
 
 func watch(t *topology.Table, wanted []string) string {
 	if slices.Equal(wanted, t.Watches) {
@@ -109,7 +109,7 @@ func Holder(schema *topology.Schema, d topology.Drawn, foreign bool) string {
 // unwatched gives the SQL for the triggers that the wanted indexes of a schema lack.
 func unwatched(schema *topology.Schema, wanted func(Index) bool) (list []string) {
 	for _, t := range schema.Tables {
-		sql := Watch(t)
+		sql := Watch(schema, t)
 		if !hasIDEntries(schema, t) {
 			sql = watch(t, allWatches(t))
 		}
