@@ -19,7 +19,8 @@ func newNotesKit(t *testing.T) *albumKit {
 			`CREATE TABLE notes (id serial PRIMARY KEY, user_id bigint NOT NULL, name_id int REFERENCES names ON DELETE CASCADE ON UPDATE CASCADE,
 				part_id int REFERENCES parts, late_id int REFERENCES names DEFERRABLE INITIALLY DEFERRED, text text)`,
 			"CREATE TABLE stars (user_id bigint, name_id int REFERENCES names ON DELETE CASCADE, PRIMARY KEY (user_id, name_id))",
-			"CREATE TABLE links (part_id int NOT NULL REFERENCES parts ON DELETE CASCADE, name_id int REFERENCES names ON DELETE SET NULL)")
+			"CREATE TABLE links (part_id int NOT NULL REFERENCES parts ON DELETE CASCADE, name_id int REFERENCES names ON DELETE SET NULL)",
+			"CREATE TABLE labels (part_id int REFERENCES parts, label int, PRIMARY KEY (part_id, label))")
 	}
 	return k
 }
@@ -182,6 +183,54 @@ func TestKeyFirstMeetsADelete(t *testing.T) {
 	}
 }
 
+// TestKeyFirstWaitsForNobody: the holder of a lock for which the INSERT waits needs the same key.
+func TestKeyFirstWaitsForNobody(t *testing.T) {
+	k := newNotesKit(t)
+	c, holder := k.connect(), k.second().connect()
+	k.do(c, "CREATE TABLE replies (id serial PRIMARY KEY, user_id bigint REFERENCES people, name_id int REFERENCES names)")
+	for name, begin := range map[int]string{0: "SELECT", 1: "SELECT", 2: "BEGIN"} {
+		insert := k.users.Replace(fmt.Sprintf("INSERT INTO replies (user_id, name_id) VALUES (U1, %d)", name))
+		k.do(c, "INSERT INTO names VALUES (5, U2)", "INSERT INTO replies (user_id, name_id) VALUES (U1, 5)", "DELETE FROM replies", "DELETE FROM names WHERE id = 5")
+		k.do(holder, "BEGIN", "SELECT FROM people WHERE user_id = U1 FOR UPDATE")
+		c.does(begin)
+		if got, waited := k.behind(c, asQuery(insert), func() { k.do(holder, insert, "COMMIT") }); !strings.HasPrefix(got, "C:INSERT 0 1") || !waited {
+			t.Errorf("behind %s: %s = %s, waited %v; want success after a wait", begin, insert, got, waited)
+		}
+		c.query("COMMIT")
+	}
+	k.do(c, "BEGIN", "SET LOCAL lock_timeout = '7s'", "INSERT INTO replies (user_id, name_id) VALUES (U1, 0)")
+	c.want(k.users.Replace("SELECT current_setting('lock_timeout') FROM people WHERE user_id = U1"), "T D:7s C:SELECT 1 Z:T")
+}
+
+// TestKeyFirstWithALongAnswer: the statement cannot run again.
+func TestKeyFirstWithALongAnswer(t *testing.T) {
+	k := newNotesKit(t)
+	c := k.connect()
+	for name, want := range map[int]string{2: "C:INSERT 0 1 Z:I", 99: "E:23503 Z:I"} {
+		got := c.query(k.users.Replace(fmt.Sprintf("INSERT INTO notes (user_id, name_id) VALUES (U1, %d) RETURNING repeat('x', 3000000)", name)))
+		if !strings.HasSuffix(got, want) {
+			t.Errorf("the INSERT for name %d ends with %s, want %s", name, got[max(0, len(got)-30):], want)
+		}
+	}
+}
+
+// TestOldSnapshotGetsNoPhantom: a transaction has found no child by the counterparts, and then joins the shard of a new one.
+func TestOldSnapshotGetsNoPhantom(t *testing.T) {
+	k := newNotesKit(t)
+	c, reader := k.connect(), k.second().connect()
+	ids := k.valuesOn(2)[3:] // so their entries bring no other shard into the transaction
+	k.do(c, fmt.Sprintf("INSERT INTO names VALUES (%s, U2), (%s, U2), (%s, U2)", ids[0], ids[1], ids[2]))
+	waitFor(t, "a reference is no crossing", func() bool {
+		return !k.sends("count_crossing", func() { k.do(c, "INSERT INTO notes (user_id, name_id) VALUES (U1, "+ids[2]+")") })
+	})
+	for _, test := range []struct{ read, written, want string }{{ids[0], ids[1], "T C:SELECT 0 Z:T"}, {ids[0], ids[0], "E:40001 Z:E"}} {
+		k.do(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM people WHERE user_id = U2", "SELECT FROM notes WHERE name_id = "+test.read)
+		k.do(c, "INSERT INTO notes (user_id, name_id) VALUES (U1, "+test.written+")")
+		reader.want(k.users.Replace("SELECT FROM stars WHERE user_id = U1"), test.want)
+		reader.does("ROLLBACK")
+	}
+}
+
 // TestParentIsLockedUntilTheChildIsVisible also loses that lock: the key then makes the DELETE wait.
 func TestParentIsLockedUntilTheChildIsVisible(t *testing.T) {
 	k := newNotesKit(t)
@@ -250,6 +299,9 @@ var (
 		"INSERT INTO stars VALUES (@, #) ON CONFLICT DO NOTHING",
 		"INSERT INTO stars VALUES (@, #) ON CONFLICT (user_id, name_id) DO UPDATE SET name_id = #",
 		"INSERT INTO links VALUES (#, #)",
+		"INSERT INTO labels VALUES (#, #)",
+		"UPDATE labels SET part_id = # WHERE part_id = # AND label = #",
+		"DELETE FROM labels WHERE label <> #",
 		"INSERT INTO names VALUES (#, @)",
 		"INSERT INTO names VALUES (#, @) ON CONFLICT DO NOTHING",
 		"INSERT INTO parts VALUES (#, #)",
@@ -262,6 +314,7 @@ var (
 		"SELECT count(*) FROM notes WHERE late_id = #",
 		"SELECT user_id FROM stars WHERE name_id IN (#, #) ORDER BY 1",
 		"SELECT part_id FROM links WHERE name_id = # ORDER BY 1",
+		"SELECT label, name_id FROM labels JOIN parts ON id = part_id WHERE part_id = # ORDER BY 1",
 	}
 )
 

@@ -33,6 +33,19 @@ type Snapshots struct {
 	frozen bool                 // it is READ ONLY, and has a cut of all shards, which no later map changes
 	Kept   bool                 // the shards take no new snapshot for a statement, whatever level says
 	Own    bool                 // the proxy has begun the transaction for the steps of one statement: see Cuts.BeginOwnSnapshot
+
+	checks map[string]JoinCheck
+}
+
+// JoinCheck begins to ask whether the snapshots of shards that have just joined may have rows which an earlier look-up has missed. missed waits for the answer.
+type JoinCheck func(ctx context.Context, joined []topology.ShardID) (missed func() (bool, error))
+
+// AddCheck adds the check of a look-up, or replaces the one with the same name.
+func (n *Snapshots) AddCheck(name string, check JoinCheck) {
+	if n.checks == nil {
+		n.checks = make(map[string]JoinCheck)
+	}
+	n.checks[name] = check
 }
 
 // wideAfterFailure is how many transactions take a cut of all shards, after one with the same first statement got 40001 for the lack of it.
@@ -127,7 +140,7 @@ func (s *Cuts) Agree(ctx context.Context, shards []topology.ShardID) error {
 	case !n.Begun && !slices.ContainsFunc(fresh, func(b *Branch) bool { return b.Begun || !b.Synced }):
 		err = s.beginAsCut(ctx, fresh)
 	default:
-		err = s.compareSnapshots(fresh)
+		err = s.compareSnapshots(ctx, fresh)
 	}
 	if err != nil {
 		n.frozen = false
@@ -170,7 +183,7 @@ func (s *Cuts) beginAsCut(ctx context.Context, branches []*Branch) error {
 
 // compareSnapshots has fresh branches take their snapshots. It returns 40001 if a crossing may be in the snapshot of one shard and not in that of another.
 // A shard can only tell once the other snapshot has been taken.
-func (s *Cuts) compareSnapshots(fresh []*Branch) error {
+func (s *Cuts) compareSnapshots(ctx context.Context, fresh []*Branch) error {
 	s.tx.Snapshots.Joined = true
 	earlier := s.agreeing()
 	if s.tx.Snapshots.Own && slices.ContainsFunc(s.set.All, func(b *Branch) bool { return b.Node != nil }) {
@@ -188,10 +201,36 @@ func (s *Cuts) compareSnapshots(fresh []*Branch) error {
 	if !misses && err == nil {
 		misses, err = s.missCrossings(earlier, s.groupsOf(fresh))
 	}
+	if !misses && err == nil {
+		misses, err = s.missedByLookUps(ctx, fresh)
+	}
 	if !misses || err != nil {
 		return err
 	}
 	return s.noteMissed(2*len(fresh) > len(s.client.Routes.Snap.Shards))
+}
+
+// MayJoinLater reports whether a later statement may add a shard whose snapshot must agree with those of the current one.
+func (s *Cuts) MayJoinLater() bool {
+	return s.tx.Open && !s.tx.Snapshots.Own && !s.tx.Snapshots.frozen && s.reads.TakesCuts() && s.params.Modes().Isolation > parameters.ReadCommitted
+}
+
+// missedByLookUps runs the transaction's JoinChecks.
+func (s *Cuts) missedByLookUps(ctx context.Context, fresh []*Branch) (bool, error) {
+	joined := make([]topology.ShardID, len(fresh))
+	for i, b := range fresh {
+		joined[i] = b.Shard
+	}
+	var answers []func() (bool, error)
+	for _, check := range s.tx.Snapshots.checks {
+		answers = append(answers, check(ctx, joined))
+	}
+	for _, answer := range answers {
+		if missed, err := answer(); missed || err != nil {
+			return missed, err
+		}
+	}
+	return false, nil
 }
 
 // ConfirmEntries returns 40001 if a look-up may have missed a row: a crossing may have deleted the row and its entry since the transaction took its snapshots.

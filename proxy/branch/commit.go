@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
+	"shardproxy/proxy/cluster"
 	"shardproxy/proxy/lane"
 	"shardproxy/proxy/output"
 	"shardproxy/proxy/transaction"
@@ -47,6 +49,10 @@ func (tx *Transaction) commitBranches(ctx context.Context) error {
 		return tx.commitTwoPhase(ctx, append(writers, parents...))
 	}
 	var writer *Branch
+	var began cluster.Moment
+	if parents != nil {
+		began = tx.cluster.MomentOf(time.Now())
+	}
 	if len(writers) == 1 { // it commits first: the locks on the other shards last until its rows are visible
 		writer = writers[0]
 		if err := tx.commitBehind(ctx, writer, parents); err != nil {
@@ -65,6 +71,8 @@ func (tx *Transaction) commitBranches(ctx context.Context) error {
 		worked := b.worked
 		if err := b.Receive(); err != nil && failed == nil && worked {
 			failed = err
+		} else if err == nil && slices.Contains(parents, b) {
+			tx.noteCounted(b, writer, began)
 		}
 	}
 	if writer != nil {

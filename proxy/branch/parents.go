@@ -74,17 +74,12 @@ func (tx *Transaction) commitBehind(ctx context.Context, writer *Branch, parents
 	if err := tx.checkDeferred([]*Branch{writer}); err != nil { // readers wait for a transaction that is counted
 		return err
 	}
-	began, group := tx.cluster.MomentOf(time.Now()), tx.groupOf(writer)
 	for _, b := range append([]*Branch{writer}, parents...) {
 		end := tx.reads.WrittenOn(b.Shard).EndedCrossings.Begin()
-		defer func() {
-			if end(err == nil); err == nil {
-				tx.agesOn(b).NoteCounted(group, began)
-			}
-		}()
+		defer func() { end(err == nil) }()
 	}
 	// The writer names its own group, too: an older snapshot of its shard lacks only the child.
-	count, gate := fence.CountCrossing(group.First()), fence.PassCommitGate+", "
+	count, gate := fence.CountCrossing(tx.groupOf(writer).First()), fence.PassCommitGate+", "
 	for _, b := range parents {
 		b.Query("SELECT "+gate+count, lane.QueryHidden)
 		if err := b.Receive(); err != nil {
@@ -93,4 +88,10 @@ func (tx *Transaction) commitBehind(ctx context.Context, writer *Branch, parents
 		gate = "" // from now on, a reader may be waiting for this transaction
 	}
 	return tx.commitBranch(ctx, writer, "SELECT "+count+"; ", "")
+}
+
+// noteCounted follows the COMMIT of a branch that commitBehind has counted after a moment. Until then, an older snapshot cannot tell that it lacks the count.
+func (tx *Transaction) noteCounted(b, writer *Branch, after cluster.Moment) {
+	tx.agesOn(b).NoteCounted(tx.groupOf(writer), after)
+	tx.agesOn(writer).NoteCounted(tx.groupOf(writer), after)
 }

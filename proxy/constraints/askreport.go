@@ -101,11 +101,13 @@ func (s *Settler) runAndAskReport(b *branch.Branch, p execute.Fragment) (string,
 
 // queueReport adds the question for the report to a branch's output. That for a sealed part has no name: see branch.Branch.Call.
 func (s *Settler) queueReport(b *branch.Branch) {
-	if b.Hints {
-		b.AskBehind(hintsQuery, lane.BindNothing, lane.ExecuteReport)
-		return
+	query := hintsQuery
+	if !b.Hints {
+		query = &backend.Statement{SQL: s.branches.Caller().Report(s.branches.Schema.Current().HasKeys())}
+	} else if s.changes.keysFirst {
+		query = keysFirstQuery
 	}
-	b.AskBehind(&backend.Statement{SQL: s.branches.Caller().Report(s.branches.Schema.Current().HasKeys())}, lane.BindNothing, lane.ExecuteReport)
+	b.AskBehind(query, lane.BindNothing, lane.ExecuteReport)
 }
 
 // askReport asks a branch for its report, unless it owes one.

@@ -16,7 +16,10 @@ import (
 // Seals are most of the price of a report. An everyday write needs none, because an entry that a client has made up does no harm:
 // a new one only says that a row may be there, and the sweeper checks an old one. A hint is confirmed before it can give an error.
 
-var hintsQuery = &backend.Statement{Name: backend.StatementPrefix + "hints", SQL: globalindex.HintsSQL}
+var (
+	hintsQuery     = &backend.Statement{Name: backend.StatementPrefix + "hints", SQL: globalindex.HintsSQL}
+	keysFirstQuery = &backend.Statement{Name: backend.StatementPrefix + "hints_keys", SQL: globalindex.KeysFirstSQL}
+)
 
 // takesHints reports whether a write on one shard is likely to report nothing but entries, which can all be changed outside of the transaction.
 func (s *Settler) takesHints(t *router.Template) bool {

@@ -17,7 +17,7 @@ import (
 )
 
 // A foreign key that may lead to rows of other shards leads to a table of keys (topology.Referrer).
-// If a row refers to a parent on another shard, the proxy locks that parent, adds its counterpart, and gives the row's shard the key.
+// If a row refers to a parent on another shard, the proxy locks that parent, adds its counterpart, and gives the row's shard the key (but see keysfirst.go).
 // If a parent is gone, so is its key on the shards of its children: PostgreSQL then does there what the foreign keys say.
 
 // wantedKey is a key whose parent has to be found.
@@ -235,7 +235,11 @@ func (s *Settler) keyShards(ctx context.Context) ([]topology.ShardID, error) {
 
 // addKeys finds the parents with some keys, and gives the shards of their children these keys. last says that no reported change of keys follows.
 func (s *Settler) addKeys(ctx context.Context, keys string, wanted []wantedKey, last bool) error {
-	if s.changes.keysAdded = true; s.changes.keysFirst {
+	s.changes.keysAdded = true
+	if err := s.checkHintedKeys(keys, wanted); err != nil {
+		return err
+	}
+	if s.changes.keysFirst {
 		return s.lockParentsOfKeys(ctx, keys, wanted)
 	}
 	found, err := s.lockParents(ctx, keys, wanted)

@@ -15,7 +15,7 @@ import (
 //	the row's shard       BEGIN, INSERT with its key, hints ──────────────────────► COMMIT
 //	the parent's shard                                       lock ─► counterpart            ─► COMMIT
 //
-// A DELETE of the parent may be waiting for that key. So the statement must not wait for the parent: it is undone instead, and runs in the usual order.
+// Others may be waiting for that key, such as a DELETE of the parent. So the statement must not wait for locks: it is undone, and runs in the usual order.
 // That run also gives each error, so a hint that a client has made up gives none.
 
 // takesKeysFirst reports whether a write that takesHints adds its keys by itself. Within a block that needs a savepoint, which only pays for another shard.
@@ -27,15 +27,25 @@ func (s *Settler) takesKeysFirst(t *router.Template) bool {
 	return (s.stmt.Attempt.OnlyStatement || t.Habits().Strays.Load() > 0 && s.open.trusted < trustedMax) && t.Habits().KeysFirst.Draw()
 }
 
-// lockParentsOfKeys is addKeys for a statement with changes.keysFirst.
-func (s *Settler) lockParentsOfKeys(ctx context.Context, keys string, wanted []wantedKey) error {
+// checkHintedKeys returns an error unless all keys are hints for foreign keys of the statement's table. If the statement cannot run again, as its
+// answer was too long to hold back, it goes on in the usual order.
+func (s *Settler) checkHintedKeys(keys string, wanted []wantedKey) error {
+	if !s.changes.keysFirst && !slices.ContainsFunc(wanted, func(w wantedKey) bool { return w.hinted }) {
+		return nil
+	}
 	referrers := s.branches.Schema.Current().Referrers(keys)
 	for _, w := range wanted {
 		written := func(r topology.Referrer) bool { return r.Tag == w.Tag && slices.Contains(s.stmt.Tables, r.Table) }
-		if !w.hinted || !slices.ContainsFunc(referrers, written) {
+		if w.hinted && !slices.ContainsFunc(referrers, written) || !w.hinted && s.changes.keysFirst {
 			return s.takeKeysLast()
 		}
 	}
+	s.changes.keysFirst = s.changes.keysFirst && s.stmt.HoldsAnswer()
+	return nil
+}
+
+// lockParentsOfKeys is addKeys for a statement with changes.keysFirst.
+func (s *Settler) lockParentsOfKeys(ctx context.Context, keys string, wanted []wantedKey) error {
 	found, err := s.lockParents(ctx, keys, wanted)
 	if err == nil && slices.ContainsFunc(wanted, func(w wantedKey) bool { return !found[string(w.Key)] }) {
 		return s.takeKeysLast()

@@ -21,7 +21,7 @@ func (s *Settler) InspectError(b *branch.Branch, e *wire.Error, ownText bool) er
 		s.stmt.RetractAnswer()
 		return ErrKeyMissed
 	}
-	if s.changes.keysFirst && e.Code == wire.CodeForeignKeyViolation && s.wantsKey(e) { // its trigger is missing, or may not add keys
+	if s.changes.keysFirst && (e.Code == wire.CodeLockNotAvailable || e.Code == wire.CodeForeignKeyViolation && s.wantsKey(e)) { // or no trigger may add it
 		return s.takeKeysLast()
 	}
 	if unreported && !s.mustReport { // the round runs again

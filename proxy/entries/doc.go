@@ -1,4 +1,5 @@
 // Package entries reads, adds and sweeps entries of global indexes outside of the clients' transactions, as the service user.
+// It also reads and adds counterparts.
 //
 //	sessions ──Send──► a line for each shard's look-ups ──┐
 //	         ──Send──► a line for its new entries ────────┼──► connections that sessions share

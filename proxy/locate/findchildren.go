@@ -173,6 +173,7 @@ func (s *childSearch) readCounterparts(ctx context.Context, q counterpartQuery) 
 	if err != nil {
 		return 0, false, err
 	}
+	s.noteSeen(q, rows)
 	known, finder, present := s.stmt.Entries.Known, q.finder, make(map[string]bool)
 	for _, row := range rows {
 		tagged := func(r topology.Referrer) bool { return int64(r.Tag) == backend.ParseInt(row[1]) }

@@ -109,7 +109,7 @@ func (s *trial) tryBy(ctx context.Context, odds *router.Odds, shard topology.Sha
 func (s *trial) tryOn(ctx context.Context, shard topology.ShardID) (done bool, err error) {
 	other := func(id topology.ShardID) bool { return id != shard }
 	if slices.Contains(s.missed, shard) || s.stmt.HasCopies(shard) ||
-		s.template.Try().Children && slices.ContainsFunc(s.branches.Cuts.SnapshotShards(), other) {
+		s.template.Try().Children && (s.branches.Cuts.MayJoinLater() || slices.ContainsFunc(s.branches.Cuts.SnapshotShards(), other)) {
 		return false, nil
 	}
 	had := s.branches.On(shard) != nil

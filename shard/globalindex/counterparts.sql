@@ -277,6 +277,7 @@ DECLARE
 	shardproxy_value text;
 	shardproxy_ours boolean; -- the table's owner may use the table of keys; NULL: that is gone, with the foreign key
 	shardproxy_known boolean := true;
+	shardproxy_here boolean; -- the shard has the parent
 	shardproxy_done text; -- an assignment is cheaper than PERFORM
 BEGIN
 	IF num_nulls(%1$s) > 0 OR TG_OP = 'UPDATE' AND record_image_eq(ROW(%2$s), ROW(%3$s)) THEN
@@ -299,12 +300,14 @@ BEGIN
 		END IF;
 		RETURN NULL;
 	ELSIF shardproxy_ours THEN
-		IF %5$s(shardproxy_value, %6$s, %7$s) THEN
-			shardproxy_done := %4$s(shardproxy_value);
+		shardproxy_here := %5$s(shardproxy_value, %6$s, %7$s);
+		IF current_setting('shardproxy.telling', true) = 'keys' THEN -- others may wait for the key from now on. So the statement is undone if it waits for them
+			shardproxy_done := concat(set_config('shardproxy.lock_timeout', coalesce(nullif(current_setting('shardproxy.lock_timeout', true), ''), current_setting('lock_timeout')), true),
+				set_config('lock_timeout', '20', true), %4$s(shardproxy_value), CASE WHEN NOT shardproxy_here THEN
+				set_config('shardproxy.told_0', concat(current_setting('shardproxy.told_0', true), '+"', replace(%9$L, '"', '""'), '"', ROW(%6$s, %7$s, true, %1$s)), true) END);
 			RETURN NULL;
-		ELSIF current_setting('shardproxy.telling', true) = 'keys' THEN -- the proxy undoes the statement unless it gets the parent at once
+		ELSIF shardproxy_here THEN
 			shardproxy_done := %4$s(shardproxy_value);
-			shardproxy_done := set_config('shardproxy.told_0', concat(current_setting('shardproxy.told_0', true), '+"', replace(%9$L, '"', '""'), '"', ROW(%6$s, %7$s, true, %1$s)), true);
 			RETURN NULL;
 		END IF;
 		PERFORM FROM %4$s p WHERE %8$s;

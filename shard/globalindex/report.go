@@ -45,6 +45,10 @@ const HintsSQL = `SELECT pg_catalog.current_setting('shardproxy.told_0', true), 
 	CASE WHEN NOT ` + beyondHints + ` THEN pg_catalog.set_config('shardproxy.telling', '', true) END,
 	CASE WHEN pg_catalog.current_setting('shardproxy.waiting', true) OPERATOR(pg_catalog.<>) '' THEN shardproxy_index.check_keys(false) END`
 
+// KeysFirstSQL is HintsSQL for KeysFirst. It also ends the short lock_timeout that the statement has had since it took a key.
+const KeysFirstSQL = HintsSQL + `, CASE WHEN pg_catalog.current_setting('shardproxy.lock_timeout', true) OPERATOR(pg_catalog.<>) '' THEN pg_catalog.concat(
+	pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('shardproxy.lock_timeout'), true), pg_catalog.set_config('shardproxy.lock_timeout', '', true)) END`
+
 const (
 	beyondHints = "pg_catalog.current_setting('shardproxy.telling') OPERATOR(pg_catalog.<>) ALL ('{0,keys}'::pg_catalog.text[])"
 	xidSQL      = "pg_catalog.pg_current_xact_id_if_assigned()"

@@ -21,7 +21,7 @@ BEGIN
 END $$;
 
 -- set_rights gives these objects their rights. Once the secret is required, it takes away all others, also those of ALTER DEFAULT PRIVILEGES. The service user reads
--- all tables, and adds entries.
+-- all tables, and adds entries and counterparts.
 CREATE OR REPLACE FUNCTION shardproxy_index.set_rights(names text[]) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
 	service oid := (SELECT nspowner FROM pg_namespace WHERE nspname = 'shardproxy_index');
